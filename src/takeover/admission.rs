@@ -1,6 +1,6 @@
-//! During a takeover, truemirror acts as a broker, and the real brokers connect to it to fetch.
-//! This file authenticates them as they authenticate each other: with TLS, SASL, or both. It serves
-//! no fetches.
+//! During a takeover, truemirror briefly joins the destination cluster as a broker, and the real
+//! brokers connect to it to fetch. This file authenticates them as they authenticate each other:
+//! with TLS, SASL, or both. It serves no fetches.
 //!
 //! Wrong credentials get no response. A client that connects here by mistake would treat an
 //! authentication error as fatal, but retries after a closed connection.
@@ -33,13 +33,14 @@ use super::cluster_info::BrokerListener;
 use super::error::TakeoverError;
 use super::peer::Peer;
 
-/// The timeout for reading the files, and for a broker's TLS handshake and authentication.
+/// The timeout for reading the certificate and password files, and for a broker's TLS handshake and
+/// authentication.
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// The pause after wrong credentials, so that passwords cannot be guessed quickly.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Passwords that are hashed at the same time.
+/// Limits how many passwords are hashed at the same time.
 static HASHING: Semaphore = Semaphore::const_new(2);
 
 /// Why truemirror cannot authenticate the brokers the way they authenticate each other.
@@ -82,13 +83,15 @@ pub(super) fn supported_mechanism(name: &str) -> Option<Mechanism> {
 pub(super) struct BrokerAuthenticator {
     tls: Option<TlsServer>,
     login: Option<Login>,
+    /// True once a broker has authenticated successfully.
     has_admitted: AtomicBool,
     /// A description of the first rejected certificate or credentials.
     refusal: OnceLock<String>,
 }
 
 impl BrokerAuthenticator {
-    /// Reads the files that the listener of the brokers makes necessary.
+    /// Reads the certificate and password files that are needed to match the security of the
+    /// inter-broker `listener`.
     pub(super) async fn new(
         config: &config::Takeover,
         listener: &BrokerListener,
@@ -138,8 +141,8 @@ impl BrokerAuthenticator {
         Ok(admission)
     }
 
-    /// The error for a wrong certificate or credentials, if it has kept all brokers out. A retry
-    /// would fail in the same way.
+    /// Returns the error for a wrong certificate or wrong credentials, if no broker has been able
+    /// to authenticate. It is not retriable, because a retry would fail in the same way.
     pub(super) fn last_error(&self) -> Option<TakeoverError> {
         let refusal = self.refusal.get()?;
         if self.has_admitted.load(Ordering::Relaxed) {
@@ -196,7 +199,8 @@ impl Login {
     fn read(mechanism: Mechanism, login: &config::Login) -> Result<Self, BoxedError> {
         let password = read_secret(&login.password)?;
         let hash = mechanism.scram_hash().unwrap_or(ScramHash::Sha256);
-        // Kafka's default. Clients of the partition wait while a broker authenticates.
+        // Use Kafka's default, the minimum. More iterations would slow down a broker's
+        // authentication, and the partition's clients wait during that time.
         let iterations = Iterations::new(Iterations::MIN)?;
         Ok(Self {
             mechanism,
@@ -241,8 +245,9 @@ impl Login {
 
     async fn handshake(&self, peer: &mut Peer) -> io::Result<()> {
         let (header, _) = peer.request::<ApiVersionsRequest>().await?;
-        // Brokers use version 0 before they authenticate. Other clients would mistake the short
-        // response for everything that the cluster supports.
+        // Brokers use version 0 before they authenticate, so any other version is from a client. It
+        // gets no response, because it would mistake the two APIs below for everything that the
+        // cluster supports.
         if header.version != 0 {
             return Err(io::Error::other("the request is from a client"));
         }

@@ -1,7 +1,8 @@
-//! Registers truemirror as a broker with the KRaft controllers for the duration of a takeover,
-//! keeps the registration alive with heartbeats, and has the broker fenced or unfenced. Where the
-//! controllers support it, the broker is *cordoned*, so that no new partitions are placed on it.
-//! The partitions that it leads are handled in `group`.
+//! In a *takeover*, truemirror briefly joins the destination cluster as a broker to change logs.
+//! This file registers it with the KRaft controllers, keeps the registration alive with heartbeats,
+//! and has the broker fenced or unfenced. Where the controllers support it, the broker is
+//! *cordoned*, so that no new partitions are placed on it. The partitions that it leads are handled
+//! in `group`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ use super::error::TakeoverError;
 /// s by default.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The time between two heartbeats while the controller has not done yet what we want.
+/// The time between two heartbeats while the controller has not yet fenced or unfenced us as
+/// requested.
 const SOON: Duration = Duration::from_millis(20);
 
 /// After this long without a response, another broker may be leading our partitions.
@@ -70,8 +72,8 @@ pub(super) struct HeartbeatStatus {
     is_fenced: bool,
 }
 
-/// The responses of the controller. `None` before the first one, and after the end of the
-/// registration.
+/// The controller's latest response to a heartbeat. `None` before the first one, and after the end
+/// of the registration.
 pub(super) type Heartbeats = watch::Receiver<Option<HeartbeatStatus>>;
 
 /// True while the controller certainly considers us alive.
@@ -80,7 +82,7 @@ pub(super) fn is_alive(heartbeats: &Heartbeats) -> bool {
     last.is_some_and(|status| status.sent.elapsed() < LEASE)
 }
 
-/// Responses that keep us alive for an hour.
+/// For tests: a heartbeat response for which `is_alive` is true for an hour.
 #[cfg(test)]
 pub(super) fn alive() -> Heartbeats {
     let status = HeartbeatStatus {
@@ -115,9 +117,9 @@ pub(super) struct Registration<'a> {
 }
 
 impl Registration<'_> {
-    /// An incarnation ID that is the same after a crash, so that the controllers accept us before
-    /// the old session ends. No two live processes share it, because only one of them can open the
-    /// port.
+    /// Returns an incarnation ID that is the same after a crash, so that the controllers accept us
+    /// before the old session ends. No two live processes share it, because it is derived from the
+    /// address, and only one of them can open that port.
     fn incarnation(&self) -> Uuid {
         let name = format!("{} {} {}", self.id, self.bind, self.address);
         let hash = digest(&SHA256, name.as_bytes());
@@ -169,8 +171,9 @@ impl Registration<'_> {
             code => refused(self.id, code),
         })?;
 
-        // A later response renews no lease. A frozen controller must not keep us from its successor
-        // until our session ends.
+        // Limit the heartbeat timeout to `LEASE`, because a later response would not show that we
+        // are still alive. A frozen controller must also not keep us waiting until our session
+        // ends, while its successor is already active.
         controllers.timeout = controllers.timeout.min(LEASE);
         let heartbeats = statuses.subscribe();
         let (requested_state, changes) = watch::channel(BrokerState::Assignable);
@@ -281,8 +284,9 @@ impl HeartbeatTask {
             let request = BrokerHeartbeatRequest {
                 broker_id: self.id,
                 broker_epoch: self.epoch,
-                // We need no metadata log. The controller unfences only beyond our last
-                // registration, which can be later than the epoch.
+                // We do not read the metadata log, so claim to have all of it. The controller
+                // unfences a broker only if this offset is past its last registration record, which
+                // can be later than the broker epoch.
                 current_metadata_offset: i64::MAX,
                 want_fence: requested.is_fenced(),
                 cordoned_log_dirs: self
@@ -328,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cordon_is_lifted_only_to_join_a_partition() {
+    fn the_temporary_broker_is_cordoned_except_while_it_can_be_added_to_partitions() {
         for (state, is_fenced, cordoned) in [
             (BrokerState::Assignable, true, 0),
             (BrokerState::Unfenced, false, 1),
@@ -340,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_change_does_not_end_the_registration() {
+    fn a_controller_change_does_not_end_the_broker_registration() {
         for (code, ends) in [
             (ErrorCode::NOT_CONTROLLER, false),
             (ErrorCode::REQUEST_TIMED_OUT, false),
@@ -352,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_registration_is_retried_unless_an_operator_must_act() {
+    fn a_broker_registration_is_retried_unless_an_operator_must_act() {
         for (code, is_retriable) in [
             (ErrorCode::REQUEST_TIMED_OUT, true),
             (ErrorCode::DUPLICATE_BROKER_REGISTRATION, true),

@@ -36,10 +36,12 @@ pub(super) struct ClusterInfo {
     pub(super) cluster_id: Arc<str>,
     /// The listener that brokers use among themselves.
     pub(super) listener: BrokerListener,
-    /// The rack in which a fenced broker gets the fewest new replicas.
+    /// The rack in which truemirror registers: the largest one, where a fenced broker gets the
+    /// fewest new replicas.
     pub(super) rack: Option<Arc<str>>,
     pub(super) features: Vec<SupportedFeatureKey>,
-    /// True if the controllers keep new partitions away from a cordoned broker.
+    /// True if the controllers support cordoning, with which a broker asks them not to place new
+    /// partitions on it.
     pub(super) cordons: bool,
 }
 
@@ -134,8 +136,9 @@ impl BrokerListener {
     }
 }
 
-/// Lists the brokers, and sends [`ALL_TOPICS`] with the same request. That name must not get into
-/// the topics of `cluster`.
+/// Fetches the list of brokers. The same request asks for the topic [`ALL_TOPICS`], to test our
+/// permissions. It is sent directly, because that name must not get into the cached topics of
+/// `cluster`.
 async fn list_brokers(cluster: &Cluster, timeout: Duration) -> Result<Metadata, TakeoverError> {
     let topic = MetadataRequestTopic::default().with_name(Some(text(ALL_TOPICS)));
     let request = MetadataRequest::default()
@@ -149,8 +152,9 @@ async fn list_brokers(cluster: &Cluster, timeout: Duration) -> Result<Metadata, 
     Ok(Metadata::from_response(response))
 }
 
-/// Rejects a user that might not see a replica placed on truemirror. `code` is the error for
-/// [`ALL_TOPICS`]. Brokers check authorization before they validate the name.
+/// Rejects a user without Describe on all topics, who might not see a replica that is placed on
+/// truemirror. `code` is the error for [`ALL_TOPICS`]. It reveals the permission, because brokers
+/// check authorization before they validate the name.
 fn check_describe(code: Option<ErrorCode>) -> Result<(), TakeoverError> {
     if code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) {
         return Err(TakeoverError::Refused(
@@ -230,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rejects_only_a_user_without_describe_on_all_topics() {
+    fn joining_as_a_broker_is_rejected_for_a_user_without_describe_on_all_topics() {
         for (code, is_allowed) in [
             (Some(ErrorCode::INVALID_TOPIC_EXCEPTION), true),
             (Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION), true),
@@ -245,7 +249,8 @@ mod tests {
     fn finds_the_inter_broker_listener_in_the_broker_configs() {
         let map = "CLIENT:SASL_SSL,INTERNAL:SSL,CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,lower : \
                    sasl_ssl";
-        // (name, protocol, advertised listeners; name, number, shared)
+        // Each case has the configured listener name, protocol and advertised listeners, and then
+        // the expected name, protocol number and `is_shared`.
         for (name, protocol, listeners, wanted) in [
             (
                 "INTERNAL",

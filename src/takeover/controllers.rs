@@ -1,6 +1,6 @@
-//! Finds the active KRaft controller among the configured addresses, and sends it requests. A
-//! takeover needs this to register truemirror as a broker and to send heartbeats. The caller
-//! interprets the responses.
+//! Finds the active KRaft controller among the configured addresses, and sends it requests.
+//! truemirror needs this when it briefly joins the cluster as a broker (a *takeover*), to register
+//! and to send heartbeats. The caller interprets the responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,8 @@ impl Controllers {
         ))
     }
 
-    /// Asks the active controller. Tries each address once.
+    /// Sends the request to the active controller. Tries each address once, and moves on if the
+    /// error that `code` extracts from the response is NOT_CONTROLLER.
     pub(super) async fn call<R: Request>(
         &mut self,
         request: &R,

@@ -9,8 +9,8 @@ use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::reason_text;
 
-/// Why a takeover failed. Every partition is back with its real brokers, or `heal` returns it to
-/// them.
+/// Why a takeover failed. Every partition is back with its real brokers, or `Takeover::heal`
+/// returns it to them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TakeoverError {
     /// A retry may succeed.
@@ -32,13 +32,14 @@ impl TakeoverError {
         Self::Passing(format!("{partition}: {reason}"))
     }
 
-    /// Another process has the broker id.
+    /// The error for a broker id that another process has registered.
     pub(super) fn busy(id: BrokerId) -> Self {
         let facts = format!(
             "broker {id} (destination.takeover.broker_id) is registered: another truemirror \
              process works as this broker, or has ended a moment ago"
         );
-        // This enum is released, so the code travels in its text.
+        // This enum is part of the released API and cannot change, so the reason code is encoded in
+        // the message.
         Self::Passing(reason_text::encode(&Reason::new(Code::BrokerIdBusy, facts)))
     }
 
@@ -48,7 +49,8 @@ impl TakeoverError {
         matches!(self, Self::Passing(text) if reason_text::decode(text).is(Code::BrokerIdBusy))
     }
 
-    /// A partition keeps our id until this broker is in sync.
+    /// The error for a partition that keeps truemirror among its replicas until `broker` is in
+    /// sync.
     pub(super) fn incomplete(partition: &TopicPartition, broker: BrokerId) -> Self {
         Self::Passing(format!(
             "{partition} waits for broker {broker}, which is not in sync: start this broker. \
@@ -62,7 +64,7 @@ impl TakeoverError {
         ))
     }
 
-    /// A log no longer ends where it did when it was compared.
+    /// The error for a log that no longer ends where it did when it was compared with the source.
     pub(super) fn moved(partition: &TopicPartition, end: i64, compared_end: i64) -> Self {
         Self::Passing(format!(
             "the log of {partition} ends at offset {end} and not at {compared_end} any more: \

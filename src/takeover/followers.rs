@@ -1,6 +1,6 @@
-//! The port that the real brokers fetch from while truemirror leads their partitions in a takeover.
-//! It accepts their connections, and handles Fetch and ListOffsets requests from followers. `logs`
-//! decides what the responses contain.
+//! The port that the real brokers fetch from while truemirror briefly leads their partitions as a
+//! broker (a *takeover*). It accepts their connections, and handles Fetch and ListOffsets requests
+//! from followers. `logs` decides what the responses contain.
 //!
 //! A client that comes here by mistake gets no response, so it goes to another broker.
 
@@ -30,7 +30,7 @@ use super::error::TakeoverError;
 use super::logs::Logs;
 use super::peer::decode;
 
-/// Connections at the same time. Each broker has a few.
+/// The maximum number of open connections. Each broker has a few.
 const CONNECTIONS: usize = 256;
 
 /// A pause after the port could not accept a connection.
@@ -39,8 +39,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The timestamps of ListOffsets for the end and for the start of a log.
 const ENDS: [i64; 2] = [-1, -2];
 
-/// Responds to a follower that received OFFSET_OUT_OF_RANGE. After a jump to a later start offset
-/// the log is empty, so its end equals its start.
+/// Responds to the ListOffsets request of a follower that received OFFSET_OUT_OF_RANGE. truemirror
+/// sends that error to make followers empty their logs and restart at a later offset. So the log's
+/// start and end are both that offset.
 fn list_offsets(request: &ListReplicaOffsetsRequest, logs: &Logs) -> ListReplicaOffsetsResponse {
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|asked| {
@@ -87,7 +88,7 @@ fn response(results: Vec<(TopicId, PartitionData)>) -> FetchResponse {
         }
     }
 
-    // Without a session the followers name all partitions in each request.
+    // The response opens no fetch session, so the followers name all partitions in each request.
     FetchResponse {
         responses,
         ..FetchResponse::default()
@@ -306,7 +307,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_follower_can_list_the_new_log_start_only_after_an_out_of_range_fetch() {
+    async fn a_follower_can_list_the_new_log_start_offset_only_after_an_out_of_range_fetch() {
         const START: i64 = 300_000_000_000;
         let logs = Arc::new(Logs::new(alive()));
         let mut tasks = JoinSet::new();

@@ -1,6 +1,6 @@
-//! Before truemirror can be elected leader of a partition in a takeover, it must join the ISR. This
-//! file fetches at the end of the log as a follower does, so that the real leader considers it in
-//! sync. No records are stored.
+//! In a *takeover*, truemirror briefly joins the cluster as a broker to lead a partition. Before it
+//! can be elected, it must join the ISR. This file fetches at the end of the log as a follower
+//! does, so that the real leader considers it in sync. No records are stored.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub(super) struct Followed {
 pub(super) enum FollowOutcome {
     /// The log ends where we follow it.
     AtEnd,
-    /// The log has another end.
+    /// The log no longer ends there, for example because somebody has written to it.
     Moved,
     /// The broker rejects us: it is no longer the leader, or does not know yet that we are a
     /// replica.
@@ -63,7 +63,7 @@ pub(super) async fn follow(
         ..FetchTopic::default()
     });
     let request = FetchRequest {
-        // Later versions of Fetch have the id in `replica_state`.
+        // The id is set twice: older versions of Fetch have it here, later ones in `replica_state`.
         replica_id: us.replica_id,
         replica_state: us,
         max_bytes: FETCH_BYTES,
@@ -97,7 +97,8 @@ fn outcome_of(log: &Followed, response: &FetchResponse) -> FollowOutcome {
     }
 }
 
-/// The leader epoch of the last record below `offset`; `None` if the log begins there.
+/// Returns the leader epoch of the last record below `offset`, at which the log is to be truncated.
+/// Fails unless a batch ends exactly there.
 pub(super) async fn epoch_below(
     log: &Log,
     offset: i64,
@@ -109,12 +110,12 @@ pub(super) async fn epoch_below(
 
     match batch {
         Some(batch) if batch.end_offset == offset => Ok(Some(batch.leader_epoch)),
-        // Kafka removes whole batches: it would remove records below the offset, too.
+        // Kafka truncates whole batches, so it would remove records below the offset too.
         Some(batch) => Err(TakeoverError::Refused(format!(
             "offset {offset} of {partition} is inside of a batch that begins at {}",
             batch.base_offset
         ))),
-        // The cleaner has removed the batch since the comparison.
+        // The log cleaner has removed the batch since the log was compared with the source.
         None => Err(TakeoverError::Passing(format!(
             "{partition} has no record at offset {}",
             offset.saturating_sub(1)

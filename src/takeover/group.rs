@@ -43,10 +43,12 @@ pub(super) type Outcomes = Vec<(TopicPartition, Result<(), TakeoverError>)>;
 pub(super) struct Leadership<'a> {
     pub(super) broker: &'a Broker,
     pub(super) logs: &'a Logs,
-    /// `None` for loads: each has its own permit.
+    /// Checks that a truncation is still allowed. `None` for loads, each of which has its own
+    /// check.
     pub(super) permission: Option<Permission<'a>>,
-    /// Receives the metadata of all topics, from the first poll after the request that returns the
-    /// partitions.
+    /// Receives the metadata of all topics, from the first poll after the partitions were
+    /// reassigned to their real brokers. The caller looks in it for new partitions that were placed
+    /// on truemirror.
     pub(super) all_topics: Option<&'a OnceLock<Arc<Metadata>>>,
 }
 
@@ -55,9 +57,9 @@ pub(super) struct Leadership<'a> {
 struct DueRequests {
     /// New replicas. `None` cancels a pending change.
     assigned: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
-    /// The partitions in which we are to be elected.
+    /// The partitions that need a preferred election, to make us their leader.
     preferred: Vec<(LogKey, TopicPartition)>,
-    /// The partitions in which only we were in sync.
+    /// The partitions that need an unclean election, because only we were in sync.
     unclean: Vec<TopicPartition>,
     /// The logs that we follow, by their leaders.
     follows: BTreeMap<BrokerId, Vec<Followed>>,
@@ -75,14 +77,15 @@ pub(super) struct Cohort<'a> {
 }
 
 impl Cohort<'_> {
-    /// Like [`Cohort::run_each`], with the first error.
+    /// Like [`Cohort::run_each`], but returns only the first error.
     pub(super) async fn run(self) -> Result<(), TakeoverError> {
         let outcomes = self.run_each().await;
         outcomes.into_iter().try_for_each(|(_, outcome)| outcome)
     }
 
-    /// Changes the logs, and gives each partition back when its task has ended. Returns early only
-    /// if the brokers do not take them back. All logs are closed afterwards.
+    /// Changes the logs, and gives each partition back to its real brokers when its truncation or
+    /// load has ended. Returns once they have all partitions, or after `RETURN_LIMIT`. No log is
+    /// served to followers afterwards.
     pub(super) async fn run_each(mut self) -> Outcomes {
         let begun_at = Instant::now();
         self.open_untiered();
@@ -135,7 +138,8 @@ impl Cohort<'_> {
         outcomes
     }
 
-    /// Lets the followers truncate the logs without tiered storage as soon as we lead them.
+    /// Lets the followers truncate the logs that do not use tiered storage, as soon as we lead
+    /// them.
     fn open_untiered(&self) {
         let Some(Leadership { logs, .. }) = self.lead else {
             return;
@@ -154,7 +158,7 @@ impl Cohort<'_> {
         self.partitions.iter().any(|taken| taken.outcome.is_none())
     }
 
-    /// Ends all tasks.
+    /// Ends the truncations and loads of all partitions with this error.
     fn give_up(&mut self, error: &TakeoverError) {
         let logs = self.lead.map(|leadership| leadership.logs);
         for taken in &mut self.partitions {
@@ -176,7 +180,8 @@ impl Cohort<'_> {
     }
 
     async fn metadata(&self) -> Result<Arc<Metadata>, TakeoverError> {
-        // The list of all topics can be large, so no client may wait for it.
+        // Listing all topics can be slow, and clients wait while we lead their partitions. So do it
+        // only once all partitions are being returned.
         if let Some(all_topics) = self.lead.and_then(|leadership| leadership.all_topics)
             && all_topics.get().is_none()
             && self.partitions.iter().all(TakenPartition::is_returned)
@@ -236,7 +241,7 @@ impl Cohort<'_> {
         Ok(without_isr.unwrap_or(step))
     }
 
-    /// Gives each task that has ended its outcome.
+    /// Stores the outcome of each truncation or load that has ended.
     fn end_finished(
         &mut self,
         metadata: &Metadata,
@@ -267,8 +272,8 @@ impl Cohort<'_> {
         failed.try_for_each(|(key, error)| self.fail(key, error))
     }
 
-    /// True if no partition needs another step. A partition that keeps us in its list of replicas
-    /// then gets that as its outcome.
+    /// Returns true if no partition needs another step. In that case, a partition that must keep us
+    /// among its replicas, because a real broker is out of sync, gets an error as its outcome.
     fn settle(&mut self, steps: &[TakeoverStep]) -> bool {
         let is_settled = |(taken, step): (&TakenPartition, &TakeoverStep)| taken.is_settled(step);
         if !self.partitions.iter().zip(steps).all(is_settled) {
@@ -283,8 +288,9 @@ impl Cohort<'_> {
         true
     }
 
-    /// Lets the followers truncate logs with tiered storage. Only a leader uploads, so a check
-    /// after our election cannot become outdated.
+    /// Lets the followers truncate logs with tiered storage, after checking that the records to
+    /// remove were not uploaded. Only a leader uploads, so this is checked after our election, when
+    /// the result can no longer change.
     async fn open_tiered(&mut self, metadata: &Metadata) -> Result<(), TakeoverError> {
         let Some(Leadership { logs, .. }) = self.lead else {
             return Ok(());
@@ -298,7 +304,8 @@ impl Cohort<'_> {
                 continue;
             };
 
-            // Metadata names no leader if we do not have the listener of the clients.
+            // The epoch has risen, and no other broker leads. The metadata may name no leader
+            // although we lead, because we may lack the listener that clients use.
             let leads = listed.leader_epoch > planned.followed
                 && listed.leader.is_none_or(|leader| leader == self.us);
             if planned.unchecked_tiering == Tiering::Off || !leads {
@@ -330,8 +337,9 @@ impl Cohort<'_> {
         Ok(())
     }
 
-    /// Ends the tasks that cannot continue. A broker that is out of sync ends all of them, because
-    /// its partitions can only be returned by fencing ourselves.
+    /// Ends the truncations and loads that cannot continue. A broker that is out of sync ends all
+    /// of them: its partitions can only be returned by fencing our broker, which then leads no
+    /// partition at all.
     fn check_steps(&mut self, steps: &[TakeoverStep]) -> Result<(), TakeoverError> {
         let has_running_task = self.has_running_task();
         let mut removed = Vec::new();
@@ -361,8 +369,8 @@ impl Cohort<'_> {
         self.check_steps(&steps)?;
 
         let must_fence = steps.contains(&TakeoverStep::Fence);
-        // truemirror joins partitions only while it is fenced, so it stays fenced until it has
-        // joined all.
+        // truemirror can be added to a partition's replicas only while its broker is fenced. So it
+        // stays fenced until it has joined all partitions.
         let must_unfence = steps.contains(&TakeoverStep::Unfence)
             && !steps
                 .iter()
@@ -402,7 +410,7 @@ impl Cohort<'_> {
         self.elect(preferred).await
     }
 
-    /// Sorts the steps by their requests, and notes them as taken.
+    /// Groups the steps by the kind of request that they need, and records them as taken.
     fn due_requests(&mut self, steps: Vec<TakeoverStep>, metadata: &Metadata) -> DueRequests {
         let mut due = DueRequests::default();
         for (taken, step) in self.partitions.iter_mut().zip(steps) {
@@ -444,7 +452,8 @@ impl Cohort<'_> {
 
         match leadership.permission {
             Some(permission) => permission().await?,
-            // A load whose permit was withdrawn already has an outcome.
+            // Skip the loads that may no longer write to their partitions. They already have an
+            // outcome.
             None => {
                 let is_late = false;
                 partitions.retain(|(key, _)| leadership.logs.outcome(*key, is_late).is_none());

@@ -1,7 +1,8 @@
 //! Changes destination logs in ways that only their leader can: truncating them, starting them at a
-//! later offset (a *jump*), or appending batches with holes. The last two are called *loads*. No
-//! client API does this, so truemirror briefly registers as a broker, leads the partitions, and
-//! hands them back. The caller decides which records to remove or add.
+//! later offset (a *jump*), or appending batches with holes in their offsets. The last two are
+//! called *loads*. No client API does this, so truemirror does a *takeover*: it briefly registers
+//! as a broker, leads the partitions, and hands them back. The caller decides which records to
+//! remove or add.
 //!
 //! [`domain::takeover`](truemirror_domain::takeover) derives each step from the cluster's metadata.
 //! So no state has to be stored, and [`Takeover::heal`] can return any partition that a killed
@@ -58,7 +59,8 @@ pub use self::replicas::{Election, Replicas};
 use self::strays::{Leftovers, Strays};
 use self::taken_partition::TakenPartition;
 
-/// The number of partitions that are truncated at the same time. The first partition is led alone.
+/// The number of partitions that are truncated at the same time. The first partition is truncated
+/// alone, before the others.
 const TRUNCATED_AT_ONCE: usize = 8;
 
 /// How long UnregisterBroker is retried. A broker waits 30 s for a frozen controller before it
@@ -68,7 +70,7 @@ const UNREGISTER_LIMIT: Duration = Duration::from_secs(60);
 /// The pause before a retry of UnregisterBroker.
 const UNREGISTER_PAUSE: Duration = Duration::from_millis(500);
 
-/// The end of one log that is to be removed.
+/// A truncation of one log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     /// The partition.
@@ -77,7 +79,7 @@ pub struct Cut {
     pub topic_id: TopicId,
     /// The first offset to remove. It must be the first of a batch.
     pub from: i64,
-    /// The next offset of the log now.
+    /// The current log end offset.
     pub end: i64,
 }
 
@@ -87,7 +89,7 @@ pub type Permission<'a> = &'a (dyn Fn() -> BoxFuture<'static, Result<(), Takeove
 /// The permission of a caller that never withdraws a truncation.
 pub const ALWAYS_PERMITTED: Permission<'static> = &|| Box::pin(ready(Ok(())));
 
-/// A load whose log was checked.
+/// A load whose partition has passed the checks before a takeover.
 struct CheckedLoad {
     load: Load,
     /// The real brokers.
@@ -96,7 +98,7 @@ struct CheckedLoad {
     leader_epoch: LeaderEpoch,
 }
 
-/// The purpose of one registration.
+/// The work to do while truemirror is registered as a broker.
 enum RegistrationWork<'a> {
     Truncations {
         cuts: &'a [Cut],
@@ -130,8 +132,8 @@ pub struct Takeover {
     secured: Secured,
     client_id: Arc<str>,
     timeout: Duration,
-    /// Topics and mirrors wait for each other, because there is one broker id. The wait is bounded,
-    /// because each step of a takeover has a deadline.
+    /// Allows one takeover at a time across all topics and mirrors, because there is only one
+    /// broker id. Waiting for this lock is bounded, because each step of a takeover has a deadline.
     broker_id_lock: Arc<Mutex<()>>,
 }
 
@@ -153,8 +155,8 @@ impl Takeover {
         }
     }
 
-    /// A copy that uses other connections to the cluster. It has its own lock, so use it only for
-    /// checks.
+    /// Returns a copy that uses the connections of `cluster`. It does not share the lock on the
+    /// broker id, so use it only for checks.
     pub fn of(&self, cluster: Cluster) -> Self {
         Self {
             cluster,
@@ -214,7 +216,8 @@ impl Takeover {
         let cluster_info = self.cluster_info().await?;
         BrokerAuthenticator::new(&self.config, &cluster_info.listener).await?;
 
-        // Empty requests need the same permissions.
+        // These requests name no partitions, so they change nothing, but they need the same
+        // permissions as real ones.
         self.replicas().first_pending(&[]).await?;
         self.replicas().assign(Vec::new()).await?;
         self.strays().check_id().await
@@ -242,8 +245,8 @@ impl Takeover {
         Ok(cluster_info)
     }
 
-    /// Gives all partitions of these topics back to their real brokers, if a process has left one
-    /// behind.
+    /// Gives all partitions of these topics back to their real brokers, if an interrupted takeover
+    /// has left truemirror among their replicas.
     ///
     /// # Errors
     /// If the brokers do not have them back within a while.
@@ -334,9 +337,9 @@ impl Takeover {
     }
 
     /// Truncates each of these logs. Stops at the first error, so earlier logs are truncated and
-    /// later ones are not. With no logs, it only removes the registration that a killed process has
-    /// left. Checks the `permission` before it joins the replicas of a partition, and again before
-    /// its election.
+    /// later ones are not. With no logs, it only removes the broker registration that a killed
+    /// process has left. Checks the `permission` before truemirror joins the replicas of a
+    /// partition, and again before it is elected leader.
     ///
     /// # Errors
     /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives
@@ -366,9 +369,10 @@ impl Takeover {
         Ok(())
     }
 
-    /// Registers, gives the leftovers back, does the work, moves the stray partitions, and
-    /// unregisters. The controllers admit one registration of our id, so no other process does any
-    /// of this meanwhile. Returns the outcomes of loads.
+    /// Registers as a broker, gives back the partitions of interrupted takeovers (`leftovers`),
+    /// does the work, moves away new partitions that were placed on truemirror, and unregisters.
+    /// The controllers admit one registration of our id, so no other process does any of this
+    /// meanwhile. Returns the outcomes of loads.
     async fn as_broker(
         &self,
         cluster_info: &ClusterInfo,
@@ -454,8 +458,8 @@ impl Takeover {
         own: &[TopicPartition],
         all_topics: Option<&Arc<Metadata>>,
     ) {
-        // `all_topics` is from the time of our last cordon, so it has all partitions that the
-        // controller has placed on us.
+        // A cordoned broker gets no new partitions. `all_topics` was read after we were last
+        // cordoned, so it has all partitions that the controller has placed on us.
         let has_only_own = |metadata: &Arc<Metadata>| {
             let on_us = strays::partitions_on(self.broker_id(), metadata);
             on_us.iter().all(|(partition, _)| own.contains(partition))
@@ -552,7 +556,8 @@ impl Takeover {
         Ok(())
     }
 
-    /// Checks the log once more. Nobody may have written to it since it was compared.
+    /// Checks the log once more, and prepares its truncation. Fails if anybody has written to it
+    /// since it was compared with the source.
     async fn check_truncation(
         &self,
         cut: &Cut,

@@ -1,7 +1,8 @@
-//! Defines a *load*: what truemirror writes to a partition while it acts as its leader in a
-//! takeover. A load is either a *jump*, which empties the log and starts it at a later offset, or a
-//! stream of batches whose offsets may have holes. The caller supplies the batches in chunks, and
-//! this file validates them and sets their leader epoch.
+//! In a *takeover*, truemirror briefly joins the cluster as a broker and leads partitions. This
+//! file defines a *load*: what it then writes to one of them. A load is either a *jump*, which
+//! empties the log and starts it at a later offset, or a stream of batches that may skip offsets.
+//! The caller supplies the batches in chunks, and this file validates them and sets their leader
+//! epoch.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 /// The maximum number of partitions in a takeover.
 pub const TAKEOVER_PARTITIONS: usize = 250;
 
-// Where a batch has its length, its leader epoch and the delta of its last offset
-// (`DefaultRecordBatch`).
+// The byte positions at which a batch has its length, its leader epoch and the delta of its last
+// offset (`DefaultRecordBatch`).
 const LENGTH_AT: usize = 8;
 const LEADER_EPOCH: Range<usize> = 12..16;
 const LAST_OFFSET_DELTA_AT: usize = 23;
@@ -23,36 +24,38 @@ const LAST_OFFSET_DELTA_AT: usize = 23;
 /// Batches that a follower gets in one response.
 #[derive(Debug)]
 pub struct Chunk {
-    /// The end of the last batch.
+    /// The offset after the last batch.
     pub end_offset: i64,
     /// Whole batches. The takeover sets their leader epoch.
     pub bytes: BytesMut,
-    /// Is released when all followers have the batches.
+    /// The chunk's share of the caller's memory budget. It is released when all followers have the
+    /// batches.
     pub memory: OwnedSemaphorePermit,
 }
 
-/// The change of a log.
+/// How a load changes the log.
 #[derive(Debug)]
 pub enum Content {
     /// The log loses all its records, and starts at this offset.
     Jump { start: i64 },
-    /// The log gets these chunks. The feed ends them by dropping the sender, and must stop when a
-    /// send fails.
+    /// These chunks are appended to the log. The caller ends the stream by dropping the sender, and
+    /// must stop when a send fails.
     Records(mpsc::Receiver<Chunk>),
 }
 
 /// Says whether this process may still write to the partition. Must not block.
 pub(super) type WriteAllowed = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// One partition of a takeover.
+/// What a takeover is to write to one partition.
 pub struct Load {
     pub partition: TopicPartition,
     /// The id of its topic at the destination.
     pub topic_id: TopicId,
-    /// The end of the log, which was compared with the source.
+    /// The log end offset before the load. The log was compared with the source up to here.
     pub end: i64,
     pub content: Content,
-    /// Is checked before the election, and before each jump or chunk.
+    /// Says whether this process may still write to the partition. It is checked before truemirror
+    /// is elected leader, and before each jump or chunk.
     pub permit: WriteAllowed,
     /// Receives the current high watermark.
     pub reached: Arc<AtomicI64>,
@@ -75,8 +78,9 @@ fn field<const N: usize>(batch: &[u8], at: usize) -> Option<[u8; N]> {
 }
 
 impl Chunk {
-    /// The offsets and the batches, with this leader epoch, which is outside of their checksums.
-    /// `None` unless the batches are whole, in order, and end at `end_offset`.
+    /// Writes this leader epoch into the batches, which does not affect their checksums. Returns
+    /// their offset range and their bytes, or `None` unless the batches are whole, in order, and
+    /// end at `end_offset`.
     pub(super) fn stamped(self, epoch: LeaderEpoch) -> Option<(Range<i64>, Bytes)> {
         let mut bytes = self.bytes;
         let first = i64::from_be_bytes(field(&bytes, 0)?);
@@ -143,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_batch_gets_the_epoch_and_keeps_its_checksum_and_its_memory() {
+    fn setting_the_leader_epoch_of_batches_keeps_their_checksums_and_memory_reservation() {
         let memory = Arc::new(Semaphore::new(1));
         let chunk = Chunk::of(&[(100, 3), (5_000, 1)], &memory);
         let (offsets, bytes) = chunk.stamped(LeaderEpoch(6)).unwrap();
@@ -157,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_chunk_is_not_served() {
+    fn truncated_overlapping_or_empty_batch_data_is_not_served_to_followers() {
         let memory = Arc::new(Semaphore::new(4));
         let mut cut_off = Chunk::of(&[(100, 3)], &memory);
         cut_off.bytes.truncate(60);

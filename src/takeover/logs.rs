@@ -1,7 +1,7 @@
-//! Builds the Fetch responses for the real brokers, while truemirror leads their partitions in a
-//! takeover. It keeps an in-memory stand-in for each log. For a truncation, that log ends earlier
-//! than the followers' logs, so they truncate. For a *load*, it makes them restart at a later
-//! offset (a *jump*), or serves them *chunks* of batches that the caller feeds in.
+//! Builds the Fetch responses for the real brokers, while truemirror briefly leads their partitions
+//! as a broker. It keeps an in-memory stand-in for each log. For a truncation, that log ends
+//! earlier than the followers' logs, so they truncate. For a *load*, it makes them restart at a
+//! later offset (a *jump*), or serves them *chunks* of batches that the caller feeds in.
 //!
 //! This file does the locking and the long polling. `domain::takeover` decides what each response
 //! says.
@@ -35,6 +35,7 @@ pub(super) struct LogKey {
 }
 
 enum Log {
+    /// A log that the followers are to truncate.
     Cut(CutLog),
     Loaded(Loaded),
 }
@@ -43,7 +44,9 @@ enum Log {
 struct Loaded {
     partition: TopicPartition,
     log: ServedLog<Bytes>,
+    /// Says whether this process may still write to the partition.
     permit: WriteAllowed,
+    /// Reports the current high watermark to the caller.
     reached: Arc<AtomicI64>,
 }
 
@@ -94,8 +97,8 @@ impl FetchedPartition {
 
     /// Prepares the response for a truncated log. Returns true if it must be sent without waiting.
     fn respond_truncated(&mut self, follower: BrokerId, log: &mut CutLog) -> bool {
-        // The log treats each call as a new request, so do not ask it again during the same long
-        // poll.
+        // The response is already prepared. The log treats each call as a new Fetch request, so do
+        // not ask it again during the same long poll.
         if self.data.error_code.is_none() {
             return false;
         }
@@ -333,8 +336,8 @@ impl Logs {
             if self.answer(follower, &mut asked, room) || Instant::now() >= deadline {
                 break;
             }
-            // After an error the follower would back off for a second, so wait: the log may be
-            // added in a moment.
+            // Wait even if the prepared response is an error. The follower would back off for a
+            // second after it, and the log may be added in a moment.
             tokio::select! {
                 biased;
                 () = changed => {}

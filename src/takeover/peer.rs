@@ -13,7 +13,8 @@ use truemirror_wire::bounded::Reader;
 use truemirror_wire::frame::{LENGTH_BYTES, RequestHeader, checked_length, encode_response};
 use truemirror_wire::schema::Request;
 
-/// The largest request. It names the partitions that we lead.
+/// The maximum size of a request. A follower's Fetch request only names the partitions that we
+/// lead.
 const REQUEST_BYTES: usize = 1 << 20;
 
 /// The maximum amount of memory to reserve before the bytes arrive.
@@ -60,7 +61,7 @@ impl Peer {
         let frame = encode_response::<R>(&response, header.version, header.correlation_id);
         let mut frame = frame.map_err(io::Error::other)?;
         timeout(TIMEOUT, self.stream.write_all_buf(&mut frame)).await??;
-        // TLS keeps bytes back until the flush.
+        // A TLS stream buffers the bytes until it is flushed.
         timeout(TIMEOUT, self.stream.flush()).await?
     }
 }

@@ -35,7 +35,7 @@ pub struct BrokerSecurity {
 #[derive(Clone, Debug)]
 pub enum Support {
     Possible(BrokerSecurity),
-    /// The brokers do not show their settings.
+    /// The brokers' settings could not be read.
     Unknown,
     Impossible {
         cause: String,
@@ -77,13 +77,15 @@ pub async fn probe_brokers(cluster: &Cluster, timeout: Duration) -> Support {
 #[derive(Debug)]
 pub enum Node {
     Broker,
-    /// A controller names its cluster only to a user with `Alter` on the cluster.
+    /// `cluster_id` may be `None`, because a controller reveals it only to a user with `Alter` on
+    /// the cluster.
     Controller {
         cluster_id: Option<String>,
     },
 }
 
-/// Connects and authenticates. The errors are those of a first connection to a broker.
+/// Connects to `address`, authenticates, and finds out whether it is a controller or a broker. The
+/// errors are the same as for a first connection to a broker.
 #[truemirror_host::boxed]
 pub async fn probe_controller(
     address: &Address,

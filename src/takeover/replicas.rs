@@ -37,7 +37,8 @@ pub enum Election {
 /// Who has registered the broker id that truemirror uses for takeovers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Holder {
-    /// Nobody, or a truemirror process that lacks the listener on which we asked.
+    /// DescribeCluster does not show the id. Either nobody has registered it, or a truemirror
+    /// process has, but without the listener on which we asked.
     Unlisted,
     /// A process with the address of this one.
     OwnAddress,
@@ -54,8 +55,8 @@ fn is_at(broker: &DescribeClusterBroker, address: &Address) -> bool {
 pub struct Replicas<'a> {
     pub cluster: &'a Cluster,
     pub timeout: Duration,
-    /// The connection for all calls. Without it any broker gets them, and must forward them to a
-    /// KRaft controller.
+    /// The connection for all requests. If `None`, they go to any broker, which must forward them
+    /// to a KRaft controller.
     pub controller: Option<Connection>,
 }
 
@@ -175,8 +176,8 @@ impl Replicas<'_> {
         self.check_response::<ElectLeadersRequest>(response.error_code, None)
     }
 
-    /// The step for a partition with an empty ISR. It depends on the eligible leader replicas,
-    /// which only DescribeTopicPartitions shows.
+    /// Returns the next takeover step for a partition with an empty ISR. It depends on the eligible
+    /// leader replicas, which only DescribeTopicPartitions shows.
     pub(super) async fn step_without_isr(
         &self,
         us: BrokerId,

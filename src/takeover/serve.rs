@@ -1,7 +1,8 @@
 //! The entry points for a takeover that writes to logs, in which truemirror briefly leads their
-//! partitions as a broker. Each partition gets a *load*: a later start offset, or batches with
-//! holes. This file checks that each partition is ready for its load, and serves those that are. It
-//! also cleans up after a takeover whose process was killed. The caller chooses the partitions.
+//! partitions as a broker. Each partition gets a *load*: a later start offset, or batches that may
+//! skip offsets. This file checks that each partition is ready for its load, and serves those that
+//! are. It also cleans up after a takeover whose process was killed. The caller chooses the
+//! partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,8 +57,10 @@ impl Takeover {
         outcomes.collect()
     }
 
-    /// Gives back all partitions that name our broker id, and removes its registration. Registers
-    /// first, so it cannot disturb a living process. Does not register if it finds nothing to do.
+    /// Cleans up after a killed process: gives all partitions with a replica on our broker id back
+    /// to their real brokers, and removes the id's registration. It first registers the id itself,
+    /// which fails while a living process uses it, so it cannot disturb one. Does not register if
+    /// it finds nothing to do.
     #[truemirror_host::boxed]
     pub async fn tidy(&self) -> Result<(), TakeoverError> {
         let _broker_id_guard = self.broker_id_lock.lock().await;
@@ -70,7 +73,8 @@ impl Takeover {
         incomplete.map_or(Ok(()), Err)
     }
 
-    /// Returns the error of all loads that have no outcome in `known`.
+    /// Checks the loads, serves those that pass, and adds their outcomes to `known`. A returned
+    /// error applies to all loads that have no outcome there.
     #[truemirror_host::boxed]
     async fn serve_checked(
         &self,
@@ -136,7 +140,8 @@ impl Takeover {
         Ok(by_leader)
     }
 
-    /// Returns the loads whose logs are replicated, and end where they were compared.
+    /// Returns the loads whose logs are fully replicated, and still end where they did when they
+    /// were compared with the source. The others get an error in `known`.
     async fn check_ends(
         &self,
         leader: BrokerId,
@@ -214,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_load_needs_write_permission_a_leader_and_all_replicas_in_sync() {
+    fn writing_as_a_broker_needs_permission_a_leader_and_all_replicas_in_sync() {
         let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
         for (is_permitted, id, replicas, isr, leader, words) in [
             (true, 1, &[1, 2][..], &[2, 1][..], Some(2), ""),

@@ -22,11 +22,12 @@ use super::error::TakeoverError;
 use super::replicas::{Election, Holder, Replicas};
 use super::taken_partition::TakenPartition;
 
-/// The pause between two searches. Each lists all topics.
+/// The pause between two searches for strays. Each search lists all topics.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Without a cordon, the controller can place partitions on truemirror until just before the
-/// search. A broker's metadata shows them up to this much later.
+/// How long a broker's metadata may take to show a new partition. This matters if the cluster
+/// cannot cordon truemirror, that is, keep new partitions away from it. The controller can then
+/// place one on it until just before the search.
 const METADATA_LAG: Duration = Duration::from_secs(1);
 
 /// The longest wait for the end of the moves. The partitions are new, so they have few records.
@@ -59,17 +60,19 @@ struct Move {
     is_empty: bool,
 }
 
-/// The remains of earlier registrations.
+/// What interrupted takeovers have left on truemirror's broker ID.
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
     /// The partitions that can go back to their real brokers now.
     pub(super) abandoned: Vec<TakenPartition>,
-    /// All partitions that have a replica on the id but are no strays. That replica must not be
-    /// moved to another broker.
+    /// All partitions that have a replica on our broker ID because a takeover added it. Unlike the
+    /// replica of a stray, it must not be moved to another broker.
     pub(super) named: Vec<TopicPartition>,
-    /// Names a partition that can go back only when a broker is in sync.
+    /// The error for a partition that can go back to its real brokers only when one of them is in
+    /// sync again.
     pub(super) incomplete: Option<TakeoverError>,
-    /// True if a registration would remove a replica or an old registration.
+    /// True if there is a replica or an old registration to remove. truemirror must register as the
+    /// broker to do that.
     pub(super) needs_registration: bool,
 }
 
@@ -81,7 +84,7 @@ fn id_in_use(us: BrokerId, topic: &str) -> TakeoverError {
     ))
 }
 
-/// The replicas on the broker id of truemirror.
+/// Finds and moves the replicas on truemirror's broker ID.
 #[derive(Debug)]
 pub(super) struct Strays<'a> {
     pub(super) us: BrokerId,
@@ -91,9 +94,9 @@ pub(super) struct Strays<'a> {
 }
 
 impl Strays<'_> {
-    /// Rejects a broker ID that has replicas, because they would become ours. Accepts the replicas
-    /// that were placed on the fenced registration of a dead process, because [`Strays::evict`]
-    /// moves them.
+    /// Rejects a broker ID that has replicas, because they would become ours when we register.
+    /// Accepts the strays that were placed on the fenced registration of a dead truemirror process,
+    /// because [`Strays::evict`] moves them.
     pub(super) async fn check_id(&self) -> Result<(), TakeoverError> {
         let us = self.us;
         let metadata = self.replicas.metadata(Topics::All).await?;
@@ -124,9 +127,10 @@ impl Strays<'_> {
         }
     }
 
-    /// Finds the remains of earlier registrations. Rejects the ID of a real broker, even a dead
-    /// one, whose registration the controllers would hand to us. Cannot tell whether the process
-    /// behind a registration is still alive: only an attempt to register shows that.
+    /// Finds what interrupted takeovers have left. Rejects the ID of a real broker, even a dead
+    /// one, because the controllers would let us replace its registration. Cannot tell whether the
+    /// truemirror process behind a registration is still alive: only an attempt to register shows
+    /// that.
     pub(super) async fn find_leftovers(&self, cordons: bool) -> Result<Leftovers, TakeoverError> {
         let us = self.us;
         let holder = self.replicas.holder(us, self.address).await?;
@@ -161,8 +165,9 @@ impl Strays<'_> {
             }
         }
 
-        // A partition that is being handed back and waits for a broker lists us last, like a stray.
-        // That reassignment completes automatically.
+        // A partition that is being handed back, and waits for a broker to catch up, lists us as
+        // its last replica and so looks like a stray. Its pending reassignment tells them apart,
+        // and completes automatically.
         let reassigning = if strays.is_empty() {
             Vec::new()
         } else {
@@ -251,8 +256,8 @@ impl Strays<'_> {
         moves: &mut BTreeMap<TopicPartition, Move>,
     ) -> Result<(), TakeoverError> {
         let us = self.us;
-        // Only our session keeps other processes from this broker id, and their partitions must
-        // stay.
+        // Continue only while our broker session is alive. After it ends, another process can
+        // register this broker ID, and we must not move the partitions of its takeover.
         broker.check_alive()?;
 
         let metadata = self.replicas.metadata(Topics::All).await?;
@@ -280,7 +285,8 @@ impl Strays<'_> {
             if planned.is_empty {
                 empty_partitions.push(partition.clone());
             }
-            // Kafka does not end a move with the election, but with the next request for it.
+            // The reassignment is requested again in every pass. The election below does not
+            // complete it: Kafka does that only on the next request for it.
             targets.push((partition, Some(planned.replicas.clone())));
         }
 

@@ -1,7 +1,7 @@
 //! Tracks one partition during a takeover, in which truemirror briefly leads it as a broker. Its
-//! task is a truncation, a *load* (a later start offset, or batches with holes), or just returning
-//! it to its real brokers. This file keeps the task's timeouts, last step and outcome. `group`
-//! sends the requests.
+//! task is a truncation, a *load* (a later start offset, or batches that may skip offsets), or just
+//! returning it to its real brokers. This file keeps the task's timeouts, last step and outcome.
+//! `group` sends the requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +28,13 @@ const METADATA_LAG: Duration = Duration::from_secs(2);
 /// The timeout for truncating a log. It usually takes half a second.
 const TRUNCATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// After this time a load begins no further jump or chunk.
+/// After this time a load sends the followers nothing new: neither a later start offset nor more
+/// batches.
 const SERVE_LIMIT: Duration = Duration::from_secs(15);
 
-/// Until this time the followers may complete a jump or a chunk that one of them has received. A
-/// broker empties its logs one after the other.
+/// Until this time, all followers may complete a change that one of them has already received. That
+/// can be slow, because a broker empties its logs one after the other when their start offsets
+/// change.
 const FINISH_LIMIT: Duration = Duration::from_secs(30);
 
 /// One partition of a takeover.
@@ -43,35 +45,39 @@ pub(super) struct TakenPartition {
     pub(super) task: Task,
     /// The last step that changed something, and when it was taken.
     last_step: Option<(TakeoverStep, Instant)>,
-    /// With an outcome, the partition goes back to its real brokers.
+    /// `None` while the task is running. Once it is set, the partition goes back to its real
+    /// brokers.
     pub(super) outcome: Option<Result<(), TakeoverError>>,
 }
 
 /// The reason to take a partition over.
 #[derive(Clone, Debug)]
 pub(super) enum Task {
+    /// The log is truncated.
     Cut(PlannedTruncation),
-    /// The log gets a load, which [`Logs`] has.
+    /// The log gets a load, whose content is kept in [`Logs`].
     Load {
         /// The epoch of the real leader.
         followed: LeaderEpoch,
         /// The end of the log before the load.
         end: i64,
     },
-    /// An earlier process has left the partition behind.
+    /// An interrupted takeover has left truemirror among the replicas. The partition only has to be
+    /// returned.
     Return,
 }
 
 /// The truncation of one log.
 #[derive(Clone, Debug)]
 pub(super) struct PlannedTruncation {
-    /// The log that the followers shall have.
+    /// The truncated log as truemirror presents it to the followers.
     pub(super) log: CutLog,
     /// The epoch of the real leader.
     pub(super) followed: LeaderEpoch,
     pub(super) cut: Cut,
-    /// The tiered storage whose uploads still have to be checked. The followers do not learn of the
-    /// truncation until this is `Off`.
+    /// The topic's use of tiered storage, until it has been checked that the records to remove were
+    /// not uploaded. It is then set to `Off`, and only then do the followers learn of the
+    /// truncation.
     pub(super) unchecked_tiering: Tiering,
 }
 
@@ -86,8 +92,8 @@ impl TakenPartition {
         }
     }
 
-    /// A log to truncate. `last_epoch` belongs to the last record that stays, `followed` to the
-    /// leader.
+    /// A log to truncate. `last_epoch` is the leader epoch of the last record that stays, and
+    /// `followed` is the epoch of the real leader.
     pub(super) fn cut(
         cut: &Cut,
         last_epoch: Option<LeaderEpoch>,
@@ -223,8 +229,9 @@ impl TakenPartition {
         Some(outcome.map_err(|reason| TakeoverError::at(partition, reason)))
     }
 
-    /// Keeps the first outcome, and stops serving the log. A consumer that still got responses from
-    /// truemirror would not look for the real leader.
+    /// Ends the task with this outcome, unless it has one already. Also stops serving the log,
+    /// because a consumer that still got responses from truemirror would not look for the real
+    /// leader.
     pub(super) fn end(&mut self, outcome: Result<(), TakeoverError>, logs: Option<&Logs>) {
         if self.outcome.is_some() {
             return;
@@ -251,7 +258,8 @@ impl TakenPartition {
 
     /// True if the partition needs nothing more than this step.
     pub(super) fn is_settled(&self, step: &TakeoverStep) -> bool {
-        // Metadata without truemirror can be older than the reassignment that adds it.
+        // Just after the reassignment that adds truemirror, metadata without truemirror may be
+        // outdated. It does not prove that the partition was returned.
         let is_joining = match &self.last_step {
             Some((TakeoverStep::Assign(_), at)) => at.elapsed() < METADATA_LAG,
             _ => false,

@@ -41,7 +41,7 @@ impl Tierings {
     }
 }
 
-/// Reads the configs of these topics.
+/// Reads from the configs of these topics whether they use tiered storage.
 pub(super) async fn tierings(
     cluster: &Cluster,
     topics: &[Arc<str>],
@@ -67,8 +67,8 @@ pub(super) async fn tierings(
     Ok(Tierings(tierings.collect()))
 }
 
-/// Checks that one replica has the tail of the log only in local segments. The broker responds only
-/// under this leader epoch.
+/// Checks that one replica has the records to remove only in local segments. The broker responds
+/// only if `leader_epoch` is its current leader epoch.
 pub(super) async fn check_replica(
     cluster: &Cluster,
     broker: BrokerId,
@@ -125,7 +125,8 @@ pub(super) async fn check_replica(
         }
     };
 
-    // In this order, an upload between two requests cannot hide.
+    // The last uploaded offset is read last, so an upload between two of these requests cannot be
+    // missed.
     let uploads = Uploads {
         local_start: offset(EARLIEST_LOCAL).await?,
         log_start: offset(EARLIEST).await?,

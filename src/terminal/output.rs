@@ -34,13 +34,13 @@ pub fn framed_table(header: &[&str]) -> Table {
     table
 }
 
-/// Indented JSON without a final line feed. Only a map whose keys are not strings could fail, and
-/// no document has such a map.
+/// Returns indented JSON without a final line feed. Serialization can only fail for a map whose
+/// keys are not strings, and no command prints such a map.
 pub fn to_json(document: &impl Serialize) -> String {
     serde_json::to_string_pretty(document).unwrap_or_else(|error| error.to_string())
 }
 
-/// "1 topic", "2 topics".
+/// Formats a count with its noun: "1 topic", "2 topics".
 pub fn counted<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
     let ending = if count == N::from(1) { "" } else { "s" };
     format!("{count} {noun}{ending}")

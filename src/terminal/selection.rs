@@ -33,7 +33,8 @@ pub fn topic_list(text: &str) -> Result<String, TopicListError> {
     Ok(text.to_owned())
 }
 
-/// In a name, a dot is only a dot: `stop --topics orders.eu` must not stop `orders-eu`.
+/// True if `text` is a literal topic name and not a regular expression. A dot alone does not make
+/// it one: `stop --topics orders.eu` must not stop `orders-eu`.
 fn is_name(text: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     text.chars().all(plain)
@@ -47,11 +48,12 @@ pub fn literal(name: &str) -> String {
 /// Names and patterns of topics.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// Sent to the server as they are, known or not.
+    /// The literal names. They are sent to the truemirror server as they are, whether or not such
+    /// topics exist.
     pub names: Vec<Arc<str>>,
     /// The same names, for a quick look-up.
     pub name_set: BTreeSet<Arc<str>>,
-    /// Matched against the known topics.
+    /// The regular expressions. They are matched against the topics that are known to exist.
     pub patterns: NamePatterns,
 }
 
@@ -94,7 +96,7 @@ impl Selection {
             .collect()
     }
 
-    /// True if the selection depends on the known topics.
+    /// True if the selection has regular expressions, so that resolving it needs a list of topics.
     pub fn has_patterns(&self) -> bool {
         self.patterns.texts().next().is_some()
     }
@@ -104,7 +106,7 @@ impl Selection {
         self.name_set.contains(name) || self.patterns.matches(name)
     }
 
-    /// The patterns for a message.
+    /// Formats the patterns for a message, quoted and separated by commas.
     pub fn quoted_patterns(&self) -> String {
         let quoted: Vec<String> = self
             .patterns

@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StdinError {
-    /// Standard input, which may be a terminal.
+    /// Reading failed.
     #[error("cannot read standard input: {0}")]
     Read(#[source] io::Error),
     /// The input ended too early.
@@ -21,10 +21,10 @@ pub enum StdinError {
     /// The echo of the terminal cannot be switched off.
     #[error("cannot hide the password on this terminal: {0}")]
     Echo(#[source] io::Error),
-    /// Longer than a listener accepts.
+    /// The line exceeds `MAX_LINE_BYTES`, the limit for a password.
     #[error("the line has more than {MAX_LINE_BYTES} bytes")]
     TooLong,
-    /// Not text.
+    /// The line is not valid UTF-8.
     #[error("the line is not UTF-8")]
     NotText,
     /// The prompt cannot be shown.
@@ -33,10 +33,12 @@ pub enum StdinError {
     Prompt(#[source] io::Error),
 }
 
-/// A SASL message has room for sixteen times as many bytes.
+/// The maximum length of a line. A password must fit into a SASL message, for which truemirror
+/// accepts sixteen times as many bytes.
 const MAX_LINE_BYTES: usize = 1024;
 
-/// Standard input without the buffer of [`io::stdin`], which is never wiped.
+/// Standard input, read directly. The buffer of [`io::stdin`] is never wiped, so it would keep
+/// passwords in memory.
 pub struct Input {
     file: File,
     /// True if standard input is a terminal.
@@ -74,7 +76,7 @@ impl Input {
     }
 }
 
-/// Writes to standard error, because standard output has the result.
+/// Writes the prompt to standard error, because standard output is for the command's result.
 pub fn write_prompt(text: &str) -> Result<(), StdinError> {
     io::stderr()
         .write_all(text.as_bytes())

@@ -2,8 +2,9 @@
 //! must be a prefix of the source's, or mirroring would continue a diverged log. Usually only the
 //! last records need to be compared. It only reads, and relies on what the logs show.
 //!
-//! A *turn* is a period of mirroring in one direction, and a *stop* ends it, possibly with a
-//! control record. Batches of other producers are *adopted* if they contain the source's records.
+//! A *turn* is a period of mirroring in one direction. A *stop* ends it in a switch or failover,
+//! and may write a control record to the destination. Batches that other producers wrote to the
+//! destination are *adopted*, that is, treated as mirrored, if they contain the source's records.
 
 use std::ops::Range;
 
@@ -41,23 +42,26 @@ const PROOF_BYTES: usize = 64 << 10;
 #[derive(Clone, Debug)]
 pub struct Request {
     pub sides: Sides,
-    /// Our producer ids on the destination, of every generation so far.
+    /// All producer ids that truemirror has used for this partition on the destination so far.
     pub own_producer_ids: Vec<ProducerId>,
-    /// The next offset of the destination. Everything below it is replicated.
+    /// The destination's log end offset. Everything below it is replicated.
     pub destination_log_end_offset: i64,
     /// True if the partition has been mirrored before. Then the destination's records are ours, or
     /// were compared at that time.
     pub mirrored_before: bool,
-    /// The records that both logs have from an earlier copy.
+    /// The records that both logs share from earlier mirroring, according to the state topics.
     pub common: CommonRecords,
-    /// See [`stopped_ends`](truemirror_domain::failback::history::stopped_ends).
+    /// The topic's partitions that were stopped on the destination, each with its log end offset at
+    /// that time. See [`stopped_ends`](truemirror_domain::failback::history::stopped_ends).
     pub stopped_ends: Option<Vec<(i32, i64)>>,
-    /// True while the partition is stopped. The destination may then have control records in place
-    /// of records of an open transaction.
+    /// True while the partition is being stopped. The destination may then have control records in
+    /// place of the records of an open transaction.
     pub is_stopping: bool,
-    /// True during a bulk fill. The destination may then have fillers in place of holes.
+    /// True while the source's unused offsets are filled in bulk. The destination may then have
+    /// placeholder records, without key or value, where the source has no record.
     pub has_bulk_fillers: bool,
-    /// The last request in the destination's log, if it may be misplaced.
+    /// The offsets of the last Produce request in the destination's log, if it may have landed at
+    /// other offsets than it has on the source.
     pub unconfirmed: Option<UnconfirmedOffsets>,
 }
 
@@ -66,12 +70,13 @@ pub struct Request {
 pub enum Alignment {
     /// The destination has the beginning of the source's log, as far as it must be compared.
     Equal(EqualLogs),
-    /// The destination differs.
+    /// The destination has diverged from the source.
     Differs(AlignFailure),
-    /// The unconfirmed request belongs at other offsets.
+    /// The records of the `unconfirmed` request are not at the offsets that they have on the
+    /// source.
     Misplaced(UnconfirmedOffsets),
-    /// The partition ends at `offset` as it was stopped, but clients use another partition of the
-    /// topic.
+    /// The partition still ends at `offset`, as it did at its stop, but clients have written to
+    /// another partition of the topic since.
     InUse { offset: i64, reason: String },
     /// One side could not be read.
     Unavailable(String),
@@ -84,24 +89,25 @@ pub struct EqualLogs {
     pub destination_log_end_offset: i64,
     /// The source epoch of the last record below the destination's end.
     pub source_epoch: LeaderEpoch,
-    /// First offset of the source, which may be beyond the destination's end.
+    /// The source's log start offset, which may be beyond the destination's end.
     pub source_log_start_offset: i64,
     /// The end of the source's log.
     pub source_log_end_offset: i64,
-    /// First offset of the destination.
+    /// The destination's log start offset.
     pub destination_log_start_offset: i64,
-    /// The end of the source's log, if the destination has only control records of a stop from
-    /// there on.
+    /// Set to the source's log end offset if the destination's log is longer, but only by the
+    /// control records of a stop.
     pub source_ends_at: Option<i64>,
-    /// The destination has no record that a consumer may have read: it is empty, or has the
-    /// beginning of a prefix.
+    /// True if the destination has no record that a consumer may have read. It is empty, or has
+    /// only the placeholder records that advance a new log to the source's log start offset.
     pub has_no_visible_record: bool,
     /// Transactions whose records were replaced with control records at the destination, and whose
     /// end it does not have yet.
     pub left_out: Vec<Hidden>,
 }
 
-/// Which records of clients at the destination count.
+/// Which of the records that clients wrote to the destination `written_since_stop` looks for: any,
+/// or only those that the source lacks.
 #[derive(Clone, Copy, Debug)]
 enum ClientRecords {
     Any,
@@ -213,16 +219,16 @@ impl Request {
         })
     }
 
-    /// True if the destination has nothing but the control records of a stop after the source's
-    /// end.
+    /// True if the destination has nothing but the control records of a stop after the source's log
+    /// end offset.
     async fn is_ahead_by_stop(&self, ends: &BothLogEnds) -> Result<bool, AlignError> {
         let source_end = ends.source_log_end_offset;
         let end = ends.destination_log_end_offset;
         let is_recorded = self.common.is_of_stop(source_end)
             && self.common.is_of_stop(end.saturating_sub(1))
             && !self.common.from_destination;
-        // An earlier owner can have written the control record of this stop without recording the
-        // stop.
+        // During a stop, the control record need not be recorded yet. A process that mirrored the
+        // partition earlier can have written it, and ended before recording the stop.
         if !(is_recorded || self.is_stopping) || ends.destination_last_stable_offset < end {
             return Ok(false);
         }
@@ -237,9 +243,10 @@ impl Request {
         Ok(true)
     }
 
-    /// True if the mirror may continue until the source receives a record at the offset of the
-    /// stop's control record. It may not if clients have written to another partition since the
-    /// stop: the topic is theirs, and must keep its configs.
+    /// Called when the destination is ahead only by the control record of a stop. Returns true if
+    /// the mirror may continue until the source receives a record at that offset. It may not if
+    /// clients have written to another partition since the stop: they are using the topic, so it
+    /// must not get the config overrides for mirroring.
     async fn may_wait_after_stop(&self) -> Result<bool, AlignError> {
         if self.stopped_ends.is_none() {
             return Ok(false);
@@ -248,8 +255,9 @@ impl Request {
         Ok(written.is_none())
     }
 
-    /// Rejects a partition that is unchanged since its stop, if clients have written records to
-    /// another partition that the source lacks. The topic is theirs, and must keep its configs.
+    /// Rejects a partition that is unchanged since its stop, if clients have written records that
+    /// the source lacks to another partition. They are using the topic, so it must not get the
+    /// config overrides for mirroring.
     async fn ensure_topic_is_unused(&self) -> Result<(), AlignError> {
         let offset = self.destination_log_end_offset;
         if self.is_stopping || self.common.stopped_end() != Some(offset) {
@@ -267,8 +275,9 @@ impl Request {
         Err(AlignError::InUse { offset, reason })
     }
 
-    /// The first partition of the topic to which clients have written such records since the stop.
-    /// Every idle partition asks this, so the reads end at the first one.
+    /// Returns the first partition of the topic to which clients have written `counted` records
+    /// since the stop. Every idle partition calls this, so it saves requests by returning at the
+    /// first match.
     async fn written_since_stop(
         &self,
         counted: ClientRecords,
@@ -343,8 +352,9 @@ impl Request {
         let check = judge_ends(&judged_ends, writer_ahead.unwrap_or(ProducerId::NONE));
         let from = match check {
             InitialCheck::Empty => {
-                // This turn may never copy a record. Without an epoch, the next turn would not
-                // count the source's records as shared.
+                // There is nothing to compare, but the source's leader epoch is still needed. This
+                // turn may never copy a record, and without an epoch the next turn would not count
+                // the source's records as shared.
                 if ends.source_log_start_offset < end {
                     let last = self.sides.source.batch_at(end.saturating_sub(1)).await?;
                     equal_logs.source_epoch = last.map_or(leader_epoch, |batch| batch.leader_epoch);
@@ -356,7 +366,9 @@ impl Request {
             InitialCheck::Compare { from } => self.common.compared_from(from, end),
         };
 
-        // A prefix that is complete but not removed yet ends exactly where the source's log starts.
+        // The destination may have only placeholder records below the source's log start offset. If
+        // all of them are written but not deleted yet, it ends exactly at that offset, so `<=` is
+        // needed.
         if start < end && end <= ends.source_log_start_offset {
             equal_logs.has_no_visible_record = self.is_prefix(start).await?;
         }
@@ -372,8 +384,9 @@ impl Request {
             let compared = compared?;
             let outcome = compared.outcome();
 
-            // After the last batch, the epoch of removed records is unknown. The epoch of the
-            // leader that was read is correct, because the removed records are part of its log.
+            // If the source's last batch ends before `end`, compaction has removed the records
+            // after it, and their epoch is unknown. The current epoch of the leader that was read
+            // is correct then, because the removed records are part of its log.
             equal_logs.source_epoch = match outcome.last_source_batch {
                 Some(last) if last.end_offset >= end => last.leader_epoch,
                 _ => leader_epoch,
@@ -388,8 +401,9 @@ impl Request {
         Ok(equal_logs)
     }
 
-    /// Where the topic is or was compacted, each side may lack records that the other still has.
-    /// The configs cost a request, so they are read only after such a difference.
+    /// Compares the logs from this offset on, first strictly. If only one side has a record, and
+    /// the topic is or was compacted there, compares them again and allows for compaction. Reading
+    /// the topic's configs costs a request, so that is done only after such a difference.
     async fn compare_allowing_compaction(&self, from: i64) -> Result<LogComparison, AlignError> {
         let strict = self.compare_from(from, 0).await;
         let mismatch_offset = match &strict {
@@ -405,9 +419,10 @@ impl Request {
         self.compare_from(from, compacted_below).await
     }
 
-    /// Drops the transactions that the source has aborted. A stop reads uncommitted records, so it
-    /// mistakes an aborted transaction for a skipped one if the marker lies after the destination's
-    /// end. The history would then end before records that were copied.
+    /// Removes the transactions that the source has aborted from `left_out`. A stop reads
+    /// uncommitted records, so an aborted transaction looks like one that was left out if its
+    /// marker lies after the destination's end. The range that is recorded as mirrored would then
+    /// end too early, before records that were copied.
     async fn without_aborted(&self, left_out: Vec<Hidden>) -> Result<Vec<Hidden>, AlignError> {
         let mut kept = Vec::new();
         if left_out.is_empty() {
@@ -428,8 +443,9 @@ impl Request {
         Ok(kept)
     }
 
-    /// Judges the destination's records below the source's log start, which the mirror would
-    /// remove. No equal record vouches for them.
+    /// Checks the destination's records below the source's log start offset, which mirroring would
+    /// delete. Called when the comparison has found no equal record that shows that they came from
+    /// the source. Returns a failure if some of them were not mirrored.
     async fn judge_uncompared(
         &self,
         ends: &BothLogEnds,
@@ -449,8 +465,8 @@ impl Request {
             return Ok(None);
         }
 
-        // A truncation judges in the same way, so it finds an end to remove. Aborted records do not
-        // count.
+        // A repair by truncation uses the same rules, so it will find a tail to remove if this
+        // check fails. Aborted records do not count.
         let logs = Uncompared::read(&self.sides, self.common).await?;
         let first_own_offset = match self.checked_end() {
             Some(checked_end) => logs.written_by_client_from(checked_end).await?,
@@ -469,7 +485,7 @@ impl Request {
             return None;
         }
 
-        // Without topic ids, a mirror records no turn.
+        // On clusters without topic ids, a mirror records no turn, so no copied offsets are known.
         let copied_end = match self.common.fact {
             Some(_) => self.common.running().map(|turn| turn.copied_end),
             None => Some(0),
@@ -477,8 +493,8 @@ impl Request {
         copied_end.max(self.common.adopted_below)
     }
 
-    /// The ends without the first records of the source, if the destination had these records and
-    /// its retention has removed them.
+    /// Returns `ends` with the source's log start offset raised to the destination's, if the
+    /// destination once had the records in between and its retention has removed them.
     async fn without_removed(&self, ends: BothLogEnds) -> Result<BothLogEnds, AlignError> {
         let end = ends
             .destination_log_start_offset
@@ -496,8 +512,9 @@ impl Request {
         self.mirrored_before || self.common.adopted_below.is_some()
     }
 
-    /// A new turn adopts every batch with the right content. Earlier versions did not always
-    /// record the adopted offset.
+    /// Returns the rule for which producers' batches the destination may have. A new turn adopts
+    /// every batch with the right content. Later, batches of other producers are accepted only
+    /// below `adopted_below`, which earlier versions of truemirror did not always record.
     fn ownership(&self) -> Ownership {
         let adopted_below = if self.is_adopted() {
             self.common.adopted_below
@@ -512,8 +529,9 @@ impl Request {
         from: i64,
         compacted_below: i64,
     ) -> Result<LogComparison, AlignError> {
-        // A running turn that is not adopted has recorded a difference. The keys must show that
-        // compaction explains missing records.
+        // If a turn is running but has not accepted the destination's log, it has recorded a
+        // difference before. Comparing the tail is not enough then: a full comparison of the keys
+        // must show that compaction explains the missing records.
         if from < compacted_below && self.common.running().is_some() && !self.is_adopted() {
             return self.compare_all(from, compacted_below).await;
         }
@@ -523,7 +541,8 @@ impl Request {
         }
     }
 
-    /// True if the destination begins with the filler of a prefix.
+    /// True if the destination's log begins with an empty placeholder record, as truemirror writes
+    /// them to advance a new log to the source's log start offset.
     async fn is_prefix(&self, log_start_offset: i64) -> Result<bool, AlignError> {
         let mut reader = self.copy_from(log_start_offset);
         let batch = reader.next().await?;
@@ -558,16 +577,16 @@ impl Request {
         Ok(stable)
     }
 
-    /// Compares the usual case, in which all batches at the end are ours or were adopted before.
-    /// `None` if they are not.
+    /// Compares only the last batches. That is enough in the usual case, in which all of them are
+    /// ours or were adopted before. Returns `None` if the caller must compare all records.
     async fn compare_tail(
         &self,
         floor: i64,
         compacted_below: i64,
     ) -> Result<Option<LogComparison>, AlignError> {
         let end = self.destination_log_end_offset;
-        // A stop looks for the transactions that it has left out, so it reads as far back as it
-        // can.
+        // During a stop, the comparison must also find the open transactions whose records were not
+        // copied. So it reads as far back as it can.
         let enough_bytes = if self.is_stopping {
             usize::MAX
         } else {
@@ -586,7 +605,8 @@ impl Request {
             fail_on(ownership.see(batch.base_offset, batch.producer_id).err())?;
         }
 
-        // An earlier stop can have left out a transaction below the window, which the source has
+        // A new turn must compare everything after the records that are known to be shared. An
+        // earlier stop can have left out an open transaction below the window, which the source has
         // committed since.
         let follows_earlier_turn = !self.is_adopted() && self.common.fact.is_some();
         let is_window_too_short =
@@ -596,21 +616,24 @@ impl Request {
             return Ok(None);
         }
 
-        // The first batch of the source may begin far below the window.
+        // Fetch more bytes from the source, because its first batch may begin far below the window.
         let source_bytes = window.stored_bytes().saturating_mul(2);
         let mut logs = self.zip(window.from, source_bytes);
         logs.zip.fill(DESTINATION, window.batches);
-        // All batches were copied or compared before, so compaction removed the records that one
-        // side lacks.
+        // All of these batches were copied or compared before. So if one side lacks a record,
+        // compaction has removed it, and no later record of its key has to be found.
         let mut compared = self.compare_logs(logs, compacted_below).await?;
 
         // That does not hold for a new turn: another mirror can have replaced the end of the
-        // source's log since the stop.
+        // source's log since the stop. A record that the destination lacks then calls for a full
+        // comparison.
         let mut is_suspect = !self.is_adopted() && compared.keys.lacks(Side::Destination);
 
-        // A filler can stand for a record that an earlier leader of the source had cleaned. The
-        // source then has a later record of its key. Otherwise the source's log was replaced. A
-        // stop also reads aborted records, so it cannot judge by keys.
+        // The destination has a placeholder where the source has a record. That is harmless if an
+        // earlier leader of the source had compacted the record away when it was mirrored, and the
+        // source then has a later record of its key. Otherwise the source's log was replaced. This
+        // check is skipped during a stop, which also reads aborted records and so cannot judge by
+        // keys.
         if self.is_adopted()
             && !self.is_stopping
             && compared.outcome().has_filled_record
@@ -631,8 +654,9 @@ impl Request {
     ) -> Result<LogComparison, AlignError> {
         let end = self.destination_log_end_offset;
 
-        // If the destination has lost copied records, its cleaner can have removed older records of
-        // their keys before. Then no offset may be skipped.
+        // Normally the comparison skips records that are known to be shared. But if the destination
+        // has lost copied records, its cleaner can have removed the older records of their keys
+        // before that. Then no offset may be skipped.
         let has_lost_compacted_records = from < compacted_below && end < self.common.below;
         let from = if has_lost_compacted_records {
             from
@@ -739,9 +763,10 @@ impl Request {
     }
 }
 
-/// True if the source ends within the `written` offsets of the destination, or has another record
-/// at the first offset. A reverse mirror may have copied the records without leaving a history that
-/// this mirror can read.
+/// True if the source lacks the records at the `written` offsets of the destination: its log ends
+/// within them, or it has a different record at the first one. The logs must be read, because a
+/// reverse mirror may have copied the records to the source without leaving state records that this
+/// mirror can read.
 async fn source_lacks(sides: &Sides, written: Range<i64>) -> Result<bool, AlignError> {
     let ends = sides.ends(Side::Source).await?;
     if ends.high_watermark < written.end {

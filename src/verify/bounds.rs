@@ -41,8 +41,8 @@ pub async fn read_bounds(
     let limit = timeout.min(TIMEOUT);
     let ends = |cluster, kind| LogEnds::new(cluster, Lane::Compare, limit, [LogStart, kind]);
 
-    // The destination comes first: its log start follows the source's, so it is then never the
-    // higher one by chance.
+    // The destination is read first. Its log start offset is raised to follow the source's, so in
+    // this order it cannot seem higher only because both moved between the requests.
     let at_destination = ends(destination, LastStable).of_all(partitions).await;
     let mut readable = partitions.to_vec();
     readable.retain(|partition| at_destination.get(partition).is_some_and(Result::is_ok));

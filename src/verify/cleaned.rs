@@ -16,7 +16,7 @@ use super::sides::{Sides, Unread};
 use super::zip::{DESTINATION, ZipReader};
 use crate::comparer::Comparer;
 
-/// The part of a compacted log that is to stay.
+/// The part of a compacted destination log that a truncation would keep.
 #[derive(Debug)]
 pub(super) struct KeptRange<'a> {
     pub(super) sides: &'a Sides,
@@ -24,14 +24,15 @@ pub(super) struct KeptRange<'a> {
     pub(super) range: Range<i64>,
     /// The source's last stable offset.
     pub(super) source_end: i64,
-    /// How the destination is read.
+    /// The isolation level for reading the destination.
     pub(super) isolation: IsolationLevel,
     pub(super) guarantees: BySide<Guarantees>,
 }
 
 impl KeptRange<'_> {
-    /// `None` if the range can stay. Otherwise the offset from which the destination may have
-    /// records that the source lacks permanently.
+    /// Returns `None` if the range is a correct copy on all replicas, and can stay. Otherwise the
+    /// whole log must be mirrored again, and the result is the offset from which the destination
+    /// may have records that the source lacks permanently.
     pub(super) async fn first_damaged_offset(&self) -> Result<Option<i64>, Unread> {
         let sides = self.sides;
         let range = &self.range;
@@ -50,8 +51,10 @@ impl KeptRange<'_> {
                     own_from = lower(own_from, Some(offset));
                 }
 
-                // A record in the removed or lost end of a log can have replaced a tombstone. The
-                // consumers of that log would miss the deletion.
+                // A log must not lack a tombstone that is too young to have expired, unless it has
+                // a later record of that key. The cleaner may have dropped the tombstone for a
+                // record in the tail that is truncated or was lost. The consumers of that log would
+                // then miss the deletion.
                 let (lacking, record) = match (source_record, replica_record) {
                     (Some(record), None) => (Side::Destination, record),
                     (None, Some(record)) => (Side::Source, record),
@@ -69,14 +72,18 @@ impl KeptRange<'_> {
             if comparer.overflowed() {
                 return Ok(Some(range.start));
             }
-            // No reader gets to the end of a log that ends with a hole.
+            // A replica is damaged if it lacks the latest record of a key. It also is if compaction
+            // has removed the last batch of the range: no consumer could reach the end of the
+            // truncated log.
             let end = logs.zip.batch(*log).map(|batch| batch.end_offset);
             if comparer.lacks(Side::Destination) || end != Some(range.end) {
                 own_from = lower(own_from, Some(range.end));
             }
         }
 
-        // One replica is enough to find keys that the source has deleted.
+        // Look for records that the destination has and the source lacks, with no later record of
+        // their key on the source. One replica is enough to find these keys, which the source has
+        // deleted.
         if let Some((_, comparer)) = replicas.first_mut() {
             let mut later = sides.source.read(range.end..self.source_end, ReadCommitted);
             let read = comparer.look_ahead(Side::Source, &mut later).await;
@@ -89,7 +96,7 @@ impl KeptRange<'_> {
     }
 }
 
-/// The lower one of the offsets that are there.
+/// Returns the lower of two optional offsets, or the only one.
 fn lower(first: Option<i64>, second: Option<i64>) -> Option<i64> {
     first.into_iter().chain(second).min()
 }

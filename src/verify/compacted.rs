@@ -92,8 +92,8 @@ impl Missing {
     }
 }
 
-/// Two hashes of 64 bits. Among a million keys, two different ones have the same digest once in
-/// 10^26 runs.
+/// Returns a 128-bit hash of a record key, made of two 64-bit hashes. Among a million keys, two
+/// different ones have the same digest once in 10^26 runs.
 fn digest(key: &[u8]) -> u128 {
     let half = |seed: u64| {
         let mut hasher = DefaultHasher::new();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn exceeding_the_key_limit_is_reported_as_an_overflow() {
+    fn exceeding_the_limit_of_tracked_record_keys_is_reported_as_an_overflow() {
         let mut missing = Missing::with_limit(2);
         for (offset, key) in [(1, "a"), (2, "a"), (3, "b")] {
             missing.lacks(Side::Destination, &record(offset, Some(key), Some("1")));

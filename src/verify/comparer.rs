@@ -13,7 +13,7 @@ use crate::compacted::Missing;
 /// How two logs differ at one offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mismatch {
-    /// Both have a record. These parts differ.
+    /// Both logs have a record, and the text names the parts in which they differ.
     Parts(String),
     /// Only this side has a record.
     Only(Side),
@@ -24,7 +24,7 @@ pub enum Mismatch {
 #[derive(Debug)]
 pub struct Comparer {
     missing: Option<Missing>,
-    /// No cleaner has worked from this offset on.
+    /// The topic was never compacted from this offset on, so no record may be missing there.
     compacted_below: i64,
 }
 
@@ -73,15 +73,17 @@ impl Comparer {
         None
     }
 
-    /// Call this after [`Self::compare`] for a record that `side` lacks, if it cannot be a
-    /// tombstone that has expired there.
+    /// Requires `side` to have a later record with the key of a `record` that it lacks. `compare`
+    /// takes a missing tombstone for an expired one, so call this after [`Self::compare`] if it
+    /// cannot have expired there.
     pub(crate) fn demand(&mut self, side: Side, record: &Record) {
         if let Some(missing) = &mut self.missing {
             missing.lacks_unexpired(side, record);
         }
     }
 
-    /// Reads later records of `side` until they explain all that it lacks.
+    /// Reads later records of `side` until each record that it lacks is explained by a later one
+    /// with the same key, or the `reader` ends.
     ///
     /// # Errors
     /// See [`ReadError`].

@@ -17,6 +17,7 @@ use truemirror_wire::error_code::ErrorCode;
 use super::context::Context;
 use super::events::{Event, Listing, ListingError};
 
+/// Fetches the metadata of all topics from both clusters, and returns it as an `Event::Listed`.
 /// `limit` is the timeout for the source.
 pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: Duration) -> Event {
     let source = list_source(&context.source, limit).await;
@@ -31,11 +32,12 @@ pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: 
         Err(_) => BTreeSet::new(),
     };
 
-    // The destination comes last. A source that returns after a failover responds late, and clients
-    // create topics meanwhile.
+    // The destination is asked last, so that its metadata is fresh. A source that returns after a
+    // failover responds late, and clients can create topics on the destination meanwhile.
     let destination = context.destination.refresh(Topics::All).await;
 
-    // Without the records of this site, each topic would look new.
+    // Wait until the destination's state topic is loaded. Without its state records, each topic
+    // would look new.
     if let Some(pairing) = &context.pairing
         && context.states.model().is_loaded()
     {
@@ -50,8 +52,8 @@ pub(super) async fn list(context: Arc<Context>, selector: TopicSelector, limit: 
     Event::Listed { listings, absent }
 }
 
-/// The mirrored topics that are missing from a `listing` of the source, and that it also reports as
-/// unknown when asked by name.
+/// Returns the mirrored topics that are missing from a `listing` of the source, and that the source
+/// also reports as unknown when asked by name.
 async fn absent_topics(context: &Context, listing: &Metadata) -> BTreeSet<Arc<str>> {
     let model = context.states.model();
     let mut missing = model.pick_all_topics(&context.mirror, |record| {
@@ -93,8 +95,9 @@ async fn list_source(source: &Cluster, limit: Duration) -> Listing {
         return Ok(listed?);
     }
 
-    // A refresh in the background has the whole `request_timeout`. If the source is only slow, its
-    // response gives the next listing that time too.
+    // Start a refresh in the background, which may take the whole `request_timeout`. If the source
+    // is only slow, it responds to that refresh. It then counts as reachable, and the next listing
+    // gets the full timeout too.
     source.request_refresh();
     let access_blocker = source.access_blocker(asked_at);
     Err(access_blocker.map_or(ListingError::Unresponsive, ListingError::Blocked))

@@ -3,10 +3,13 @@
 //! needs), and publishes each topic's state to the data path. `domain::topics::desired` chooses a
 //! topic's next step. No records are mirrored here.
 //!
-//! A *round* lists the topics of both clusters, and a *check* reads the state topic. This file
-//! routes both to components that own their state and return effects. Work that needs requests runs
-//! as a *step* for one topic: `create`, `hold`, `restore` or `recreate`. After an error, the next
-//! round comes sooner.
+//! A *round* fetches the topic metadata of both clusters, and a *check* reads truemirror's state
+//! topic. This file routes both to components that own their state and return effects. Work that
+//! needs requests runs as a *step* for one topic: `create`, `hold`, `restore` or `recreate`. After
+//! an error, the next round comes sooner.
+//!
+//! To *stop* a topic means to end its mirroring and make it writable on the destination, in a
+//! switch or failover.
 
 mod additions;
 mod batches;
@@ -104,8 +107,8 @@ use crate::access::read_only::ReadOnly;
 use crate::groups::LastRound;
 use crate::jobs::context::MirrorContext;
 
-/// The pause before a check of the state topic, so that one check covers many changes. A waiting
-/// stop is checked at the same interval.
+/// The pause before a check of the state topic, so that one check covers many changes. While a stop
+/// waits for new partitions, checks are repeated at the same interval.
 const CHECK_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_CHECK_PAUSE: Duration = Duration::from_millis(500);
 
@@ -122,19 +125,24 @@ pub struct TopicsOptions {
     pub replication_factor: i16,
     /// The policy for a destination topic that differs from its source.
     pub on_divergence: OnDivergence,
-    /// Saves the records that only the destination has, before a topic is deleted.
+    /// Whether a repair first saves the records that only the destination has, before it deletes a
+    /// topic.
     pub rescue: bool,
-    /// How long the copy of a deleted topic is kept; `None` for indefinitely.
+    /// How long the destination keeps a topic that was deleted on the source; `None` for
+    /// indefinitely.
     pub keep_deleted: Option<Duration>,
-    /// The maximum number of offsets to fill before the source's log start offset.
+    /// The limit for a new destination log that must reach the source's log start offset: the
+    /// maximum number of offsets to fill with placeholder records.
     pub prefix_limit: i64,
     /// The name of the state topic. The source has one too if it is the destination of other
     /// mirrors.
     pub state_topic: Arc<str>,
-    /// Identifies the mirror's settings: a process warns if the mirror's coordinator has others.
+    /// A hash of the mirror's settings. A process warns if the process that coordinates the mirror
+    /// has a different one.
     pub fingerprint: i64,
-    /// Cancelled after the first attempt to list both clusters, unless they are the same cluster.
-    /// Until then nothing is created anywhere.
+    /// Signals that the mirror may start: it is cancelled after the first attempt to list the
+    /// topics of both clusters, unless they turn out to be the same cluster. Until then nothing is
+    /// created anywhere.
     pub compared: CancellationToken,
     /// Syncs committed offsets a last time before other clients may write to a stopped topic.
     /// Absent if groups are not synced.
@@ -184,7 +192,7 @@ pub async fn run(
     }
 }
 
-/// Routes events to the parts, and applies their effects.
+/// Routes events to the components in its fields, and applies the effects that they return.
 struct TopicReconciler {
     mirror: MirrorContext,
     context: Arc<Context>,
@@ -210,10 +218,14 @@ struct TopicReconciler {
     running: FuturesUnordered<BoxFuture<'static, Event>>,
     /// See [`TopicSet::others`].
     others: BTreeMap<BrokerId, Vec<TopicPartition>>,
-    /// Every topic was listed once: the assignment of partitions may rely on `sets`.
+    /// True once all of the mirror's topics are known, from the source's metadata or, without the
+    /// source, from the state topic. Only then may the assignment of partitions to processes rely
+    /// on `sets`.
     is_known: bool,
     publication: Publication,
+    /// True if topics have changed, and wait for the next publication.
     has_unpublished: bool,
+    /// The earliest time at which `inspect_copies` runs again.
     next_measurement: Instant,
 }
 
@@ -319,7 +331,9 @@ impl TopicReconciler {
                 () = sleep_until(check.unwrap_or_else(Instant::now)), if check.is_some() => {
                     let begun = Instant::now();
                     self.check_states();
-                    // A check reads all topics, and each new topic changes the states.
+                    // A check reads all topics, and each new topic changes the state topic and so
+                    // causes another check. The pause grows with the duration of a check, which
+                    // limits their share of the time.
                     check_pause = (begun.elapsed() * 10).clamp(CHECK_PAUSE, LONGEST_CHECK_PAUSE);
                 }
                 Ok(()) = source_leaders.changed() => self.on_source_leaders(),
@@ -333,7 +347,8 @@ impl TopicReconciler {
                 Ok(()) = loaded.changed() => {
                     let coordinated = coordinates;
                     coordinates = self.context.coordinates();
-                    // A new coordinator checks everything at once.
+                    // This process has just begun to coordinate the mirror, so it runs a round and
+                    // a check at once.
                     if coordinates && !coordinated {
                         self.schedule.round_within(Duration::ZERO);
                         self.schedule.check_after(Duration::ZERO);
@@ -344,8 +359,9 @@ impl TopicReconciler {
         }
     }
 
-    /// A process can start at the same time as a source broker. That broker's first responses
-    /// contain no topics, which must not be mistaken for their deletion.
+    /// Tells the source's client to expect topics, if some are being mirrored. A process can start
+    /// at the same time as a source broker. That broker's first responses contain no topics, which
+    /// must not be mistaken for their deletion.
     fn expect_source_topics(&self) {
         let held = self.context.pick(|record| record.is_held().then_some(()));
         if !held.is_empty() {
@@ -353,8 +369,8 @@ impl TopicReconciler {
         }
     }
 
-    /// The data path refreshes the metadata when a fetch fails. If that shows that a topic was
-    /// deleted, the next round starts early.
+    /// Called when the source's metadata has changed. The data path refreshes it when a fetch
+    /// fails. If that shows that a topic was deleted, the next round starts early.
     fn on_source_leaders(&mut self) {
         let leaders = self.context.source.leaders();
         let is_lost = |(name, topic): (&Arc<str>, &Topic)| {
@@ -385,7 +401,7 @@ impl TopicReconciler {
         self.start_steps();
     }
 
-    /// Starts the queued steps for which there is room.
+    /// Starts as many queued steps as the concurrency limits allow.
     fn start_steps(&mut self) {
         let context = &self.context;
         for (name, work) in self.steps.pop_steps() {
@@ -475,12 +491,12 @@ impl TopicReconciler {
             }
             Event::RoleChangesNoted => {
                 self.role_changes.on_written();
-                // Further notes can have become due meanwhile.
+                // More facts may need to be stored by now, so check again.
                 self.schedule.check_after(CHECK_PAUSE);
             }
             Event::RescuePassEnded => {
                 self.waiting_repairs.on_pass_ended();
-                // Further partitions can have begun to wait meanwhile.
+                // More partitions may have begun to wait for the approval of a repair meanwhile.
                 self.schedule.check_after(CHECK_PAUSE);
             }
             Event::CopiesChecked(checked) => {
@@ -507,7 +523,8 @@ impl TopicReconciler {
     fn on_step_ended(&mut self, name: &str, result: StepResult) {
         self.steps.ended(&result);
 
-        // A check of the state topic queues these steps, not a round.
+        // Restores and repairs are queued by a check of the state topic, not by a round. So
+        // retrying one needs another check.
         if let StepResult::Restored(Err(error)) | StepResult::Recreated(Err(error)) = &result {
             self.schedule.check_after(RETRIES.cap);
             if !matches!(error, StepError::Refused(_)) {
@@ -527,10 +544,11 @@ impl TopicReconciler {
             self.schedule.check_after(CHECK_PAUSE);
         }
 
-        // A mirror in the other direction may have stopped. Its history, and the end of a
-        // replication loop, matter to topics that do not have their overrides yet. A mirror that is
-        // standing by is left out, or it would list both clusters constantly. Its regular check
-        // notices when the reverse mirror stops.
+        // A mirror in the other direction may have stopped a topic. That can end a replication
+        // loop, and it shows how far both logs have the same records. Both matter to topics that do
+        // not have their config overrides yet, so those need another round. Topics that this mirror
+        // has stopped and leaves to the reverse mirror are not counted, or it would list both
+        // clusters constantly. Its regular check notices when the reverse mirror stops them.
         let stands_by = |name: &Arc<str>| {
             link == Some(Link::Mutual) && self.context.desired(name) == DesiredState::Stopped
         };
@@ -539,7 +557,8 @@ impl TopicReconciler {
             .iter()
             .any(|(name, topic)| !topic.is_held() && !stands_by(name));
 
-        // The record of a stopped topic may have ended together with that of the pair.
+        // If the reverse mirror is removing its state records of a topic, for example a deleted
+        // one, this mirror may have to remove its own too.
         let has_pair_ended_topic =
             self.context.pairing.as_ref().is_some_and(|pairing| {
                 !pairing.records().noted_by_pair(NoteKind::Ended).is_empty()
@@ -624,7 +643,8 @@ impl TopicReconciler {
         Ok(())
     }
 
-    /// Reads sizes and configs in each regular round, but not in the quick rounds after an error.
+    /// Reviews the configs and sizes of the destination topics. Does so in each regular round, but
+    /// not in the quick rounds after an error.
     fn inspect_copies(&mut self, source: Option<Arc<Metadata>>, destination: Arc<Metadata>) {
         if !self.context.coordinates() || Instant::now() < self.next_measurement {
             return;
@@ -659,7 +679,8 @@ impl TopicReconciler {
         self.set_aside_unmirrored();
     }
 
-    /// True if the topics that are set aside have changed.
+    /// Tells the table of topics which ones are no longer mirrored. Returns true if that set has
+    /// changed.
     fn set_aside_unmirrored(&mut self) -> bool {
         let context = &self.context;
         let topics = self.unmirrored.set_aside(context);
@@ -682,7 +703,9 @@ impl TopicReconciler {
         match checked {
             Ok(effect) => self.effects.extend(effect),
             Err(reason) => {
-                // Known topics are shown, and can be stopped, as without a source.
+                // The source is a different cluster, or the configured topic prefix has changed.
+                // Proceed as if the source were unreachable, so that the known topics are still
+                // reported and can be stopped.
                 self.handle_destination_listing(None, destination);
                 for (_, topic) in self.topics.iter_mut() {
                     let event = TopicEvent::SourceReplaced(&reason);
@@ -743,8 +766,9 @@ impl TopicReconciler {
         self.set_metadata_topics();
     }
 
-    /// Prepares the topics that do not need the source, or all known topics if there is no
-    /// `source`.
+    /// Accepts the destination's metadata for the topics that can proceed without the source, such
+    /// as stopped ones. If there is no `source` listing, does so for all topics that were mirrored
+    /// before.
     fn handle_destination_listing(&mut self, source: Option<&Metadata>, destination: &Metadata) {
         self.endings
             .on_listed(&self.context, source, destination, &mut self.effects);
@@ -829,13 +853,15 @@ impl TopicReconciler {
         }
     }
 
-    /// Acts on the state topic: continues with recovered, recreated and compared topics, and
-    /// restores stopped topics.
+    /// Runs a check: acts on the changes in the state topic. Continues with the topics that an
+    /// operator has recovered, that were recreated, or whose logs were compared, and restores the
+    /// configs of stopped topics.
     fn check_states(&mut self) {
         self.schedule.check_started();
         let context = &Arc::clone(&self.context);
 
-        // Notice a deletion now: its mark disappears when the rest of the mirror is removed.
+        // Look now whether the mirror is being deleted. The flag that says so disappears when the
+        // mirror's other state records have been removed.
         if self.deletion.look(context.states.model(), &context.mirror) {
             return;
         }
@@ -891,10 +917,11 @@ impl TopicReconciler {
         }
     }
 
-    /// Lists both clusters more often while a stop or a switch waits for new partitions.
+    /// Lists both clusters more often while a stop or a switch waits for the destination to get
+    /// partitions that were just added on the source.
     fn serve_stops_and_switches(&mut self, context: &Context) {
         if let Some(pause) = self.additions.update(context) {
-            // A stop waits for these topics.
+            // Publish at once, because a stop waits for these topics to be mirrored.
             if self.has_unpublished {
                 self.publish();
             }
@@ -944,9 +971,10 @@ impl TopicReconciler {
 
         let set = TopicSet {
             topics: topics.collect(),
-            // A deleted mirror has no work, and that is known. Work is shared out only if the
-            // topics of all mirrors are known, and the owners of the state topic's partitions must
-            // remove the mirror's records.
+            // A deleted mirror counts as known, with no work. Otherwise its deletion could not
+            // complete: work is assigned to processes only when the topics of all mirrors are
+            // known, and the processes that get the state topic's partitions must remove the
+            // mirror's state records.
             known: self.is_known || self.deletion.is_seen(),
             others: self.others.clone(),
             outdated: self.topics.names(Topic::is_outdated).collect(),
@@ -962,12 +990,14 @@ impl TopicReconciler {
         self.publication = Publication::new(begun.elapsed(), partitions);
     }
 
-    /// Until this time, topics that have advanced wait to be published together.
+    /// Returns the earliest time of the next publication. Topics that make progress before then are
+    /// published together.
     fn publish_at(&self) -> Instant {
         self.publication.next_at(self.steps.has_waiting())
     }
 
-    /// Limits the metadata of both clusters to the mirror's topics. A listing brings all topics.
+    /// Limits the regular metadata refreshes of both clusters to the mirror's topics. Only the
+    /// listing of a round fetches all topics.
     fn set_metadata_topics(&self) {
         let state_topic = self
             .source_states

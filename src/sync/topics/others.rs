@@ -11,8 +11,9 @@ use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::Metadata;
 
-/// The partitions of all topics that are neither internal nor ours, by leader. A leader of many
-/// partitions gets an even sample of exactly [`SAMPLE`], so a shorter list is complete.
+/// Returns, for each leader, the partitions of the topics that are neither internal nor written by
+/// truemirror. A leader of many partitions gets an even sample of exactly [`SAMPLE`], so a shorter
+/// list is complete.
 pub(super) fn sample(
     destination: &Metadata,
     is_ours: impl Fn(&Arc<str>) -> bool,

@@ -1,6 +1,6 @@
 //! Sets the config overrides that a destination topic needs for mirroring and does not have yet. If
-//! the destination rejects them, it finds the closest values that are accepted. `hold` chooses the
-//! overrides, and waits until the leaders have them.
+//! the destination rejects them, it finds the closest values that are accepted. The `hold` module
+//! chooses the overrides, and waits until the leaders have them.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use truemirror_kafka::network::connection::Connection;
 use super::context::Context;
 use super::step_error::{StepError, refused_configs};
 
-/// Returns the values that were set. They have a lower `max.message.bytes`, or none, if the
-/// destination caps it.
+/// Sets the `missing` overrides, and returns the values that were set. If the destination caps
+/// `max.message.bytes`, the result has a lower value for it, or none.
 pub(super) async fn apply(
     context: &Context,
     connection: &Connection,
@@ -84,7 +84,8 @@ fn hold_refused(
     topic: &str,
     missing: &[(Arc<str>, Arc<str>)],
 ) -> StepError {
-    // Brackets, because the commas of a list would separate configs.
+    // Each value is put in brackets, because kafka-configs.sh would take the commas of a list for
+    // separators between configs.
     let configs = missing
         .iter()
         .map(|(key, value)| format!("{key}=[{value}]"));

@@ -18,8 +18,9 @@ use super::step_error::StepError;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// True for a config that belongs to the destination's administrator. Lists of throttled replicas
-/// are dropped, because they refer to the old topic's replicas.
+/// True for a config that must survive the recreation, because the destination's administrator sets
+/// it and it is not synced. Lists of throttled replicas are dropped, because they refer to the old
+/// topic's replicas.
 fn is_kept(context: &Context, key: &str) -> bool {
     let exclude = |key: &str| context.excludes(key);
     let is_held = key.starts_with("message.timestamp.")
@@ -33,8 +34,8 @@ fn is_kept(context: &Context, key: &str) -> bool {
     is_own && !key.ends_with(".replication.throttled.replicas")
 }
 
-/// Adds these configs to the topic's record before the topic is deleted. True if the record has
-/// changed.
+/// Saves the destination's own configs in the topic's state record, before the topic is deleted.
+/// Returns true if the state record has changed.
 pub(super) async fn record(
     context: &Context,
     topic: &Arc<str>,
@@ -60,14 +61,15 @@ pub(super) async fn record(
     context.write_record(topic, value).await.map(|()| true)
 }
 
-/// The configs of the deleted topic in its record.
+/// Returns the deleted topic's own configs from `restored`, the configs saved in its state record.
 pub(super) fn recorded(context: &Context, restored: &[ConfigChange]) -> Values {
     let kept = restored.iter().filter(|(key, _)| is_kept(context, key));
     kept.filter_map(|(key, value)| Some((Arc::clone(key), value.clone()?)))
         .collect()
 }
 
-/// Removes `min.insync.replicas` if the new topic has fewer replicas: nobody could write to it.
+/// Removes `min.insync.replicas` from `kept` if the new topic would have fewer replicas than that:
+/// nobody could write to it.
 pub(super) async fn fit(
     context: &Context,
     connection: &Connection,

@@ -23,8 +23,9 @@ use super::step_error::{RepairError, StepError};
 /// A repair that the gate has allowed.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Admitted {
-    /// `rescue = false` gives the records up.
+    /// The records may be removed without being saved, because `rescue = false` is configured.
     Now(Clearance),
+    /// The records may be removed once they are saved to a rescue topic.
     AfterRescue(RescueDue),
 }
 
@@ -37,8 +38,8 @@ async fn current_plan(context: &Context, pairing: &Pairing) -> Result<Plan, Repa
     plan.map_err(|error| wait(error.to_string()))
 }
 
-/// Obtains the proof that the destination is the topic's standby, which truncating and deleting
-/// require.
+/// Obtains the proof that the destination is the topic's standby, which means that its clients have
+/// been sent to the source. Truncating and deleting require this proof.
 pub(super) async fn prove_standby(
     context: &Context,
     topic: &Arc<str>,
@@ -51,7 +52,9 @@ pub(super) async fn prove_standby(
     let permission = plan.topics.get(topic).map(|planned| planned.repair);
     match permission.unwrap_or(Err(NoStandby::NotCopied)) {
         Ok(standby) => Ok(standby),
-        // New topics have no direction during a conflict. They get it back when the conflict ends.
+        // The two sites have had conflicting switch or failover commands. New topics then have no
+        // direction of mirroring, but get it back when the conflict ends. So wait instead of
+        // failing.
         Err(NoStandby::NoCommand) if plan.new_topics == Direction::Conflict => Err(wait(
             "the pair has a conflict; truemirror status shows it".to_owned(),
         )),
@@ -63,7 +66,8 @@ pub(super) async fn prove_standby(
     }
 }
 
-/// Asks the gate whether a repair may remove the records from these offsets on.
+/// Asks the gate whether a repair may remove the records from `rescue_starts` on, which has one
+/// offset for each partition.
 pub(super) async fn admit(
     context: &Context,
     subject: &Subject<'_>,
@@ -93,7 +97,8 @@ async fn read_approval(context: &Context, subject: &Subject<'_>) -> Result<Appro
     let topic = subject.name;
     let pairing = context.pairing.as_ref();
 
-    // A repair can be due before the reconciler has noted the permit of a failover.
+    // A failover grants a permit, which is stored when the failed cluster returns. A repair can be
+    // due before the reconciler has done that, so store it here.
     if let Some(pairing) = pairing
         && context
             .read_note(topic, NoteKind::Returned)
@@ -116,9 +121,9 @@ pub(super) async fn read_permit(
     Ok(note.as_ref().and_then(Note::permit).cloned())
 }
 
-/// Updates the permit after a truncation that left these log `ends`. An approval stays valid for
-/// the remaining records until both logs are equal. Where no approval is needed, `recover` allows a
-/// single repair.
+/// Updates the permit after a truncation that left these log `ends`. If the topic needs approval,
+/// the permit stays valid for the remaining records until both logs are equal. Otherwise it is
+/// removed, because `truemirror recover` then allows only a single repair.
 pub(super) async fn use_permit(
     context: &Context,
     topic: &Arc<str>,

@@ -16,8 +16,8 @@ use truemirror_wire::reason_text;
 use super::context::Context;
 use super::step_error::StepError;
 
-/// The states of the topic's partitions, as their coordinators know them. Leaves out partitions
-/// without a state.
+/// Reads the current states of the topic's partitions from the processes that write them to the
+/// state topic. Leaves out partitions without a state.
 pub(super) async fn partition_states(
     context: &Context,
     topic: &Arc<str>,
@@ -44,7 +44,8 @@ fn recorded_reason(value: &PartitionValue) -> Reason {
     reason_text::decode(value.error_message.as_deref().unwrap_or_default())
 }
 
-/// The reason that a partition with a divergence must have now.
+/// Returns the reason that a diverged partition should show, given the current `on_divergence`
+/// policy and the state of the `repair`.
 pub(super) fn present_reason(
     context: &Context,
     topic: &str,
@@ -60,7 +61,8 @@ pub(super) fn present_reason(
     present.reason(recorded_reason(value), value.divergence)
 }
 
-/// The current reason, if the stored one has a different remedy, blocker or code.
+/// Returns the reason that the partition should show, if the stored one has a different remedy,
+/// blocker or code.
 pub(super) fn changed_reason(
     context: &Context,
     topic: &str,
@@ -87,8 +89,8 @@ pub(super) async fn show_blocker(
     .await
 }
 
-/// Records that the partitions no longer differ. Their owners compare both logs again once the
-/// topic's repair mark is removed.
+/// Records that the partitions no longer differ. The processes that mirror them compare both logs
+/// again, once the topic is no longer marked as being repaired.
 pub(super) async fn clear_divergence(
     context: &Context,
     topic: &Arc<str>,
@@ -107,8 +109,8 @@ pub(super) async fn clear_divergence(
     .await
 }
 
-/// Leaves the topic unchanged. The diverged partitions become FAILED without retries, with the
-/// cause in their reason.
+/// Abandons the repair, and leaves the topic unchanged. The diverged partitions become FAILED
+/// without retries, with the `blocker` in their reason.
 pub(super) async fn give_up(
     context: &Context,
     topic: &Arc<str>,
@@ -132,7 +134,8 @@ pub(super) async fn give_up(
     Ok(())
 }
 
-/// Gives partitions with a divergence the reason and the divergence that `change` returns for them.
+/// Rewrites the state of each diverged partition with the reason and the divergence that `change`
+/// returns for it. `None` leaves the partition as it is.
 async fn rewrite(
     context: &Context,
     topic: &Arc<str>,
@@ -158,7 +161,8 @@ async fn rewrite(
     }
 
     let responses = context.states.write(&context.mirror, writes).await;
-    // If a write is rejected, the partition has a newer state. The next check sees it.
+    // If a write is rejected, the partition has a newer state. The reconciler sees it when it next
+    // reads the state topic.
     let failure = responses.into_iter().find_map(Result::err);
     failure.map_or(Ok(()), |reason| Err(reason.into()))
 }

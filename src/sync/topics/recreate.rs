@@ -1,6 +1,6 @@
-//! Repairs a diverged destination topic, by recreating it or by calling `truncate`. The mirror's
-//! coordinator does this, and the other processes follow. It first sets a *mark* on the topic in
-//! the state topic, which makes the processes that mirror its partitions (their *owners*) stop
+//! Repairs a diverged destination topic, by recreating it or by calling `truncate`. Only the
+//! process that coordinates the mirror does this. It first sets a *repair mark* in the topic's
+//! state record, which makes the processes that mirror its partitions (their *owners*) stop
 //! appending. `domain::failback::recreate` chooses each action. A topic is never deleted by name.
 //!
 //! # Why a deletion is safe
@@ -9,11 +9,14 @@
 //!   longer appends.
 //! - `domain::gate` has allowed removing the records that exist only on the destination, and the
 //!   log end offsets have not moved since.
-//! - Both logs are compared again after the rescue, if one is configured, and still differ.
-//! - The state topic says where each group resumes. `groups::inherited` commits those offsets
-//!   afterwards.
-//! - No transaction is open, and the planner has proved that the topic is a standby.
-//! - The topic's record is read last, under the coordinator's lease, and still has the mark.
+//! - Both logs are compared again, and still differ. If so configured, the records that exist only
+//!   on the destination were saved to a *rescue topic* before that.
+//! - The state topic says where each consumer group resumes. `groups::inherited` commits those
+//!   offsets afterwards.
+//! - No transaction is open, and the destination is proved to be the topic's standby, so its
+//!   clients use the other cluster.
+//! - The topic's state record is read last, and still has the mark. That read succeeds only while
+//!   this process certainly coordinates the mirror.
 //! - The request names the topic ID, so it cannot hit a later topic of the same name.
 
 use std::sync::Arc;
@@ -83,7 +86,8 @@ pub(super) async fn recreate(
     source_topic_id: TopicId,
 ) -> Result<Option<Ready>, StepError> {
     let outcome = run_actions(context, topic, source_topic_id).await;
-    // A former coordinator must not write over the reasons of its successor.
+    // Reading the state record succeeds only while this process coordinates the mirror. Afterwards
+    // it must not overwrite the reasons that its successor has written.
     if let Err(error) = &outcome
         && context.read_record(topic).await.is_ok()
     {
@@ -139,7 +143,7 @@ async fn run_actions(
                 if new_copy.topic_id != topic_id {
                     continue;
                 }
-                // The new topic is empty, so it has no ends to record.
+                // The new topic is empty, so the repair is recorded without end offsets.
                 note_repair(context, topic, OffsetsByPartition::new()).await?;
                 context.remove_note(topic, NoteKind::RepairAllowed).await?;
                 remove_mark(context, topic, ids(topic_id)).await?;
@@ -163,12 +167,12 @@ async fn run_actions(
         }
 
         let Some(copy) = copy else { continue };
-        // The removal checks that truemirror may write to the topic afterwards, so a write fence
-        // must be taken over before.
+        // A repair first checks that truemirror may write to the topic afterwards. An ACL from an
+        // earlier switch may deny Write to everyone, so take that ACL over before the check.
         Box::pin(take_over(context, topic)).await?;
 
-        // The destination's own configs are recorded before the topic is deleted. That changes the
-        // record, so the facts are read again.
+        // The configs that belong to the destination are saved before the topic is deleted. That
+        // changes the state record, so the facts are read again.
         let deletes = matches!(step, Next::Delete { .. });
         if deletes && own_configs::record(context, topic, &record).await? {
             continue;
@@ -192,7 +196,8 @@ async fn run_actions(
 
         let topic_id = copy.topic_id;
         let is_marked = record.recreating.is_some();
-        // The action may have taken a long time. Only the coordinator writes its result.
+        // The action may have taken a long time. This read fails if the process no longer
+        // coordinates the mirror, and so must not write the result.
         context.read_record(topic).await?;
         match acted {
             Ok(ActionOutcome::Continue) => continue,
@@ -203,15 +208,16 @@ async fn run_actions(
                     use_permit(context, topic, ends).await?;
                 }
                 clear_divergence(context, topic, topic_id, reason).await?;
-                // The owners restart their partitions once the topic's record has the new id and no
-                // repair mark.
+                // The owners restart their partitions once the topic's state record has the new id
+                // and no repair mark.
                 remove_mark(context, topic, ids(topic_id)).await?;
                 if is_marked {
                     log_end_of_repair(context, topic, "the logs match, and mirroring continues");
                 }
             }
             Err(RepairError::Fatal(blocker)) => {
-                // While the topic is marked, the owners would replace the reason and start again.
+                // Remove the mark first. While it is set, the owners would overwrite the failure
+                // reason and start again.
                 if is_marked {
                     remove_mark(context, topic, ids(topic_id)).await?;
                     log_end_of_repair(context, topic, "it was aborted, and the topic stays FAILED");
@@ -257,7 +263,8 @@ async fn create_again(
         Err(error) => error,
     };
 
-    // A stop must end without the source.
+    // A failover stops the mirroring of the topic, and must complete without the source. So create
+    // the topic from what the state topic knows about it.
     if record.desired == DesiredState::Stopped
         && let Some(last) = states.iter().map(|(index, _)| *index).max()
     {
@@ -269,8 +276,8 @@ async fn create_again(
     Err(error)
 }
 
-/// Compares both logs of these partitions again. A recorded difference can be old, or come from a
-/// process that was frozen between two reads.
+/// Compares both logs of these partitions again, and returns true if they still differ. A recorded
+/// difference can be old, or come from a process that was frozen between two reads.
 async fn differs(subject: &Subject<'_>, partitions: Vec<i32>) -> Result<bool, StepError> {
     match subject.compare(partitions).await {
         TopicComparison::Differs(_) => Ok(true),
@@ -294,8 +301,8 @@ fn kept_equal(subject: &Subject<'_>) -> ActionOutcome {
     )
 }
 
-/// Marks the topic if it still differs, and if its repair can be completed. Until then its other
-/// partitions keep mirroring.
+/// Sets the repair mark if the topic still differs, and if its repair can be completed. Until then
+/// the partitions that do not differ keep mirroring.
 async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActionOutcome, RepairError> {
     let topic = subject.name;
     let topic_id = subject.topics.destination.topic_id;
@@ -371,7 +378,7 @@ async fn save_and_delete(
         }
     };
 
-    // Retention can have overtaken the rescue.
+    // Retention may have deleted records before they were saved. Record that loss now.
     let ids = subject.topics.map(|topic| topic.topic_id);
     note_expired(
         context,
@@ -382,9 +389,10 @@ async fn save_and_delete(
     )
     .await?;
 
-    // Without its original, the copy may be the only log that still has the records.
+    // Fail if the source topic is gone. The destination may then have the only copy of the records.
     at_source(context, topic, source_topic_id).await?;
-    // An operator's `recover` removes the recorded differences, so all partitions count.
+    // Compare all partitions, not only those with a recorded difference: `truemirror recover`
+    // clears those differences from the state topic.
     if !differs(subject, subject.common_partitions().collect()).await? {
         return Ok(kept_equal(subject));
     }
@@ -395,10 +403,11 @@ async fn save_and_delete(
         .set_note(topic, Note::Replicas(replication_factor_of(copy)))
         .await?;
     let standby = prove_standby(context, topic).await?;
-    // The rescue and the comparison can have taken long.
+    // Check again, because saving the records and comparing the logs can have taken long.
     ensure_transactions_ended(subject).await?;
 
-    // The next action deals with the records that a producer has written in the meantime.
+    // If a producer has written records in the meantime, they are neither approved for removal nor
+    // saved. The next action deals with them.
     let are_given_up = !context.needs_approval(topic) && !context.settings.rescue;
     if !are_given_up && admitted_ends != subject.ends(Side::Destination).await? {
         return Ok(ActionOutcome::Continue);
@@ -455,7 +464,8 @@ async fn set_mark(
     write_mark(context, topic, ids, is_marked).await
 }
 
-/// Removes the mark, and records the ID of the destination topic with which the owners continue.
+/// Removes the repair mark, and records the ID of the destination topic with which the owners
+/// continue.
 async fn remove_mark(
     context: &Context,
     topic: &Arc<str>,
@@ -475,7 +485,8 @@ async fn write_mark(
     let name = Arc::clone(topic);
     let ids = (ids.source, ids.destination);
 
-    // The write is rejected if an operator changed the topic first. The next check sees that.
+    // The write is rejected if an operator changed the topic first. The reconciler sees that when
+    // it next reads the state topic.
     let _is_written = context
         .states
         .mark_topic(mirror, name, ids, is_marked)
@@ -483,8 +494,8 @@ async fn write_mark(
     Ok(())
 }
 
-/// Deletes the topic with this id, if the state topic still wants that and this process still has
-/// its lease. Waits until the destination does not show the topic any more.
+/// Deletes the topic with this id, if it is still marked for repair and this process still
+/// coordinates the mirror. Waits until the destination does not show the topic any more.
 async fn delete(
     context: &Context,
     topic: &Arc<str>,

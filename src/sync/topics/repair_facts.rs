@@ -1,6 +1,6 @@
 //! Collects what the state topics of both clusters know about a diverged topic, such as the records
-//! that both logs share from earlier mirroring. A repair or a rescue needs this to build the
-//! `Subject` with which it compares the logs. No requests are sent.
+//! that both logs share from earlier mirroring. Code that removes or saves the diverged records
+//! needs this to build a `Subject`, the input for comparing both logs. No requests are sent.
 
 use std::sync::Arc;
 
@@ -21,6 +21,7 @@ pub(super) struct RepairFacts<'f> {
     context: &'f Context,
     name: &'f Arc<str>,
     topics: BySide<&'f TopicMetadata>,
+    /// For each partition, the records that both logs share from earlier mirroring.
     common_records: Vec<CommonRecords>,
     source_began_at: OffsetsByPartition,
     compaction: CompactionNotes,

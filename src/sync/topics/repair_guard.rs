@@ -25,8 +25,8 @@ use super::context::Context;
 use super::permit::read_permit;
 use crate::topics::step_error::StepError;
 
-/// Clients count as writing if the topic grows in each of these periods. The first one also gives a
-/// new fence time to take effect.
+/// The periods for which a topic is watched. Clients count as writing if it grows in each of them.
+/// The first period also gives a new ACL that denies Write time to take effect.
 const WATCHES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(10)];
 
 async fn is_of_client(
@@ -51,8 +51,8 @@ async fn is_of_client(
     }
 }
 
-/// The offset below which only the destination has records, because the opposite mirror skipped
-/// them.
+/// Returns the offset below which only the destination has records. There are such records if the
+/// opposite mirror was configured to skip the old records when it copied the topic to our source.
 fn only_original_below(
     context: &Context,
     topic: &Arc<str>,
@@ -73,8 +73,8 @@ pub(super) async fn destination_ends(
         .await
 }
 
-/// If the opposite mirror skipped old records, stores its start offsets here too. A later process
-/// may not reach the source's state topic in time.
+/// If the opposite mirror skipped old records, stores the offsets at which it began in the
+/// destination's state topic too. A later process may not reach the source's state topic in time.
 pub(super) async fn note_late_start(
     context: &Context,
     topic: &Arc<str>,
@@ -88,14 +88,16 @@ pub(super) async fn note_late_start(
         return Ok(());
     }
 
-    // For a reverse mirror, the destination has the original.
+    // The ids are swapped, because the opposite mirror copied from our destination to our source.
     let start = LateStart::new(offsets, ids.destination, ids.source);
     context.set_note(topic, Note::LateStart(start)).await
 }
 
-/// Records the ends that a new copy must reach to be complete.
+/// Records the source's current end offsets, which the initial copy of a topic must reach to be
+/// complete.
 pub(super) async fn note_first_ends(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
-    // A partition without a leader must not hold up the others.
+    // Errors are ignored: a partition without a leader must not keep the others from being
+    // mirrored.
     let ends = context
         .requests
         .ends(&context.source, topic, OffsetKind::LastStable);
@@ -116,7 +118,7 @@ pub(super) async fn note_repair(
     context.set_note(topic, Note::Repaired(ends)).await
 }
 
-/// The guard that forbids removing records of the topic; `None` if none applies.
+/// Returns the guard that forbids removing records of the topic; `None` if none applies.
 pub(super) async fn repair_guard(
     context: &Context,
     topic: &Arc<str>,
@@ -154,8 +156,8 @@ pub(super) async fn repair_guard(
             never_copied,
         };
 
-        // `difference` assumes that a client wrote the record. The log is read only if that
-        // matters.
+        // `difference` assumes that a client wrote the first differing record. Reading the log
+        // shows whether that is true, so it is read only if a guard would apply.
         if !is_allowed && difference.repair_guard().is_some() {
             let is_of_client = is_of_client(context, topic, *index, offset).await?;
             let difference = DivergenceFacts {
@@ -178,7 +180,7 @@ fn offsets_only_at_destination(
     topic: &Arc<str>,
     states: &[(i32, PartitionValue)],
 ) -> i64 {
-    // A truncation keeps the start of a log.
+    // Only a recreation deletes them. A truncation keeps the start of a log.
     if context.settings.on_divergence != OnDivergence::Recreate {
         return 0;
     }

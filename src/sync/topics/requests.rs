@@ -64,7 +64,7 @@ impl Requests {
         Result::clone(&*self.controllers.join(&side, (), 1, send).await)
     }
 
-    /// The configs in force at this broker.
+    /// Returns the topic's configs as the broker of this `connection` has them.
     pub(super) async fn configs(
         &self,
         connection: &Connection,
@@ -119,7 +119,8 @@ impl Requests {
         })
     }
 
-    /// Topics with the same replication requirements share the validations of the first one.
+    /// Chooses the replication factor for a new topic. Concurrent calls with the same replication
+    /// requirements share one choice, so the controller validates only the first topic.
     pub(super) async fn replication_factor(
         &self,
         cluster: &Cluster,

@@ -29,7 +29,8 @@ use super::describe::{at_destination, count};
 use super::reasons::show_blocker;
 use super::step_error::{StepError, refused};
 
-/// Once a rescue has run this long, an earlier blocker is removed from the partitions' reasons.
+/// Once a rescue has run this long, it counts as working. The error of an earlier attempt is then
+/// removed from the reasons that the partitions show.
 const UNDER_WAY: Duration = Duration::from_secs(3);
 
 /// The records to save.
@@ -42,8 +43,8 @@ pub(super) enum RescueScope<'a> {
     From(&'a [(i32, i64)]),
 }
 
-/// Copies the records that the source does not have to a rescue topic. The name of this topic is in
-/// the state topic first, so that another process continues with the same one.
+/// Copies the records that the source does not have to a rescue topic. Its name is first stored in
+/// the state topic, so that another process can continue with the same rescue topic.
 pub(super) async fn save_records(
     context: &Context,
     subject: &Subject<'_>,
@@ -58,7 +59,7 @@ pub(super) async fn save_records(
 
     let goes_on = async {
         sleep(UNDER_WAY).await;
-        // The end of the step corrects the reasons in any case.
+        // An error is ignored: the reasons are rewritten anyway when this repair attempt ends.
         show_blocker(context, topic, None).await.ok();
         pending().await
     };
@@ -70,7 +71,8 @@ pub(super) async fn save_records(
     rescue.close().await;
 
     match saved.map_err(step_error)? {
-        // An early rescue, or an earlier pass of a truncation, has saved records.
+        // Nothing new was saved, but the rescue topic has records from before: from the time when
+        // the repair waited for approval, or from an earlier pass of a truncation.
         0 if at_destination(context, &rescue_topic).await?.is_some() => Ok(()),
         // Nothing was saved and no rescue topic exists, so its name need not stay recorded.
         0 => record_name(context, topic, None).await,
@@ -96,8 +98,10 @@ pub(super) async fn open_rescue(
     Rescue::new(parts).map_err(|error| rescue_error(context, subject.name, rescue_topic, error))
 }
 
-/// A replay into a compacted topic needs these offsets to tell newer records from older ones. The
-/// rescued records do not show them, because the first lost offsets can be aborted or compacted.
+/// Records the offsets at which the failover ended mirroring in the other direction. They are
+/// needed when the rescued records are later sent to a compacted topic on the active cluster, to
+/// tell newer records from older ones. The rescued records do not show these offsets, because the
+/// first unmirrored offsets can be aborted or compacted.
 pub(super) async fn record_failover_offsets(
     context: &Context,
     subject: &Subject<'_>,
@@ -108,8 +112,8 @@ pub(super) async fn record_failover_offsets(
         .filter_map(|(partition, common)| Some((partition, common.reverse_stop()?)))
         .collect();
 
-    // By the time of a second attempt, some partitions may already be mirrored in the new
-    // direction.
+    // Keep the offsets of the first attempt. By the time of a second one, some partitions may
+    // already be mirrored in the new direction, and would be missing from `offsets`.
     let recorded = context.states.model().failover_offsets(&rescue_topic);
     if offsets.is_empty() || recorded.is_some() {
         return Ok(());
@@ -122,8 +126,9 @@ pub(super) async fn record_failover_offsets(
     Ok(noting.await?)
 }
 
-/// The rescue topic of an interrupted or an early rescue if it still fits, or else a new one. Its
-/// name is recorded.
+/// Chooses the rescue topic, and records its name. If it still fits, that is the topic of an
+/// interrupted rescue, or of an *early rescue*, which ran while the repair waited for approval.
+/// Otherwise it is a new one.
 async fn choose_rescue_topic(
     context: &Context,
     subject: &Subject<'_>,
@@ -162,8 +167,9 @@ pub(super) async fn interrupted_rescue_topic(
     Ok(fits.then(|| Arc::clone(name)))
 }
 
-/// True if the repair must save records before those of the `early` rescue, for example because the
-/// source has lost more of its log. A rescue topic only continues after its last record.
+/// True if the repair must save records that lie before those of the `early` rescue, for example
+/// because the source has lost more of its log. That rescue topic cannot be reused then, because
+/// records can only be added after its last one.
 async fn begins_earlier(
     subject: &Subject<'_>,
     starts: &[(i32, i64)],
@@ -209,7 +215,8 @@ async fn record_name(
     Ok(named.await?)
 }
 
-/// Why the topic is not deleted yet, with the remedy.
+/// Converts the error of a rescue into one that tells the operator why the topic is not repaired
+/// yet, and what to do.
 pub(super) fn rescue_error(
     context: &Context,
     topic: &str,

@@ -1,6 +1,7 @@
-//! The last step of a switch or failover, which hands a stopped topic over to clients: it syncs the
-//! final consumer offsets, restores the configs that were overridden during mirroring, and removes
-//! the ACLs that deny access. The caller decides when a topic is stopped.
+//! The last step of a switch or failover. The topic is *stopped* by then, which means that it is no
+//! longer mirrored, and this file hands it over to clients: it syncs the final consumer offsets,
+//! restores the configs that were overridden during mirroring, and removes the ACLs that deny
+//! access. The caller decides when a topic is stopped.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,14 +28,16 @@ use crate::jobs::source_topics::is_same;
 /// Restores a stopped topic: sets its final configs, lets clients write to it, and records that
 /// this is done. This happens only once, so later config changes are not undone.
 pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
-    // The read model may not show yet that the topic was restored.
+    // Read the current state record. The cached one may not show yet that the topic was restored.
     let stored = context.read_record(topic).await?;
     let Some(mut record) = stored.filter(TopicValue::is_to_be_given_back) else {
         return Ok(());
     };
 
     if record.leader_epochs.are_awaited() {
-        // `failover::epochs` raises them, and its record brings the topic here again.
+        // The leader epochs must be raised first (`--raise-epochs`). Record that all records are
+        // copied, so that `failover::epochs` can start. When it has recorded its result, the topic
+        // is queued for this step again.
         let copied = vec![(Arc::clone(topic), EpochChange::Copied)];
         return Ok(context
             .states
@@ -79,7 +82,8 @@ pub(super) async fn restore_together(
     Box::pin(hand_to_clients(context, due)).await
 }
 
-/// Fails if a topic still has its config overrides afterwards.
+/// Hands the `due` topics over to clients. Fails if a topic still has its config overrides
+/// afterwards.
 async fn hand_to_clients(
     context: &Context,
     mut due: Vec<(Arc<str>, TopicValue)>,
@@ -94,7 +98,8 @@ async fn hand_to_clients(
     let mut restored = BTreeSet::new();
     let outcome = restore_configs(context, &requests, &plans, &mut restored).await;
 
-    // The topics count as writable once their records have neither overrides nor a write fence.
+    // Remove the ACLs that deny Read first. A topic counts as ready for clients as soon as its
+    // state record shows neither config overrides nor an ACL that denies Write.
     hand_over::lift_read_fences(context, due.iter().map(|(topic, _)| topic).collect()).await?;
 
     let mut writes = Vec::new();
@@ -110,7 +115,8 @@ async fn hand_to_clients(
         written?;
     }
 
-    // An error about configs must not keep clients from writing.
+    // The ACLs that deny Write are removed even if the configs could not be restored. That error
+    // must not keep clients from writing.
     Box::pin(hand_over::lift(context, &due)).await?;
     due.retain(|(_, record)| record.write_denied);
     let denied: Vec<_> = due.into_iter().map(|(topic, _)| topic).collect();
@@ -134,7 +140,8 @@ async fn sync_last_offsets(context: &Context, due: &[(Arc<str>, TopicValue)]) {
     let unsynced = due.iter().filter(|(_, record)| !record.last_round_made);
     let rounds: Vec<_> = unsynced.map(|(topic, _)| groups.of(topic)).collect();
 
-    // The task must not yield between the requests, so that one last round serves them all.
+    // The task must not yield between the requests, so that a single final sync of the consumer
+    // offsets serves all topics.
     tokio::task::unconstrained(join_all(rounds)).await;
 }
 
@@ -154,14 +161,15 @@ async fn plan_changes(
         .plan(&context.states, &context.mirror, overridden, exclude)
         .await?;
 
-    // The record of an earlier attempt has the raised limit, which must not be raised again.
+    // Only the first attempt may raise `retention.bytes`. After that, the state record already has
+    // the raised value, which must not be raised again.
     let unmeasured = topics_with(|record| !record.last_round_made);
     Box::pin(raise_retention_bytes(context, unmeasured, &mut plans)).await?;
     Ok(plans)
 }
 
-/// False if the destination has no topic of this name, or another one. Checks twice: a lagging
-/// broker may say so for a moment.
+/// False if the destination has no topic of this name, or one with a different ID. Checks twice: a
+/// lagging broker may say so for a moment.
 async fn is_still_there(
     context: &Context,
     topic: &Arc<str>,
@@ -178,8 +186,9 @@ async fn is_still_there(
     is_there().await
 }
 
-/// Makes the changes, and adds each topic that needs no further attempt to `restored`. A rejected
-/// value is only recorded, because it must not hold up a failover.
+/// Changes the configs, and adds each topic that needs no further attempt to `restored`. A value
+/// that the destination rejects is only recorded as a mismatch, because it must not hold up a
+/// failover.
 async fn restore_configs(
     context: &Context,
     requests: &FinalChanges,
@@ -189,7 +198,8 @@ async fn restore_configs(
     let outcomes = requests.apply(plans).await?;
     let mismatches = requests.confirm(plans, &outcomes).await?;
 
-    // The notes come before the end of the stop, so a reverse mirror never starts without them.
+    // Record the mismatches before the stop completes. The reverse mirror can start as soon as it
+    // has, and must find them.
     note_mismatches(context, &mismatches).await?;
     restored.extend(mismatches.into_keys());
 
@@ -235,7 +245,8 @@ async fn note_mismatches(context: &Context, by_topic: &Mismatches) -> Result<(),
     Ok(())
 }
 
-/// Ends the recorded mismatches whose configs an operator has changed since.
+/// Clears the recorded mismatches (configs that could not be restored) if an operator has changed
+/// those configs since.
 pub(super) async fn review_mismatches(context: &Context) -> Result<(), StepError> {
     let noted = context.states.model().config_mismatches(&context.mirror);
     if noted.is_empty() {

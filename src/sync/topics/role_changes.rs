@@ -1,13 +1,15 @@
 //! Some facts about the destination's logs can only be captured right after a switch or failover.
-//! This file writes them to the state topic as notes. It also ends the *permit* of a repair, the
-//! stored approval to remove diverged records, once it is no longer needed. It changes no topics.
+//! This file writes them to the state topic, as small state records called *notes*. It also ends
+//! the *permit* of a repair, the stored approval to remove diverged records, once it is no longer
+//! needed. It changes no topics.
 //!
-//! | Event | Note |
-//! |---|---|
-//! | the destination becomes active | its log starts, below which the other cluster keeps records |
-//! | it returns after a failover | the permit for the log ends that it has then |
-//! | both logs are equal | the permit ends, and the records of an early rescue count as removed |
-//! | the source of a pair shows its state topic | the id of that topic, so that its loss shows |
+//! - When the destination becomes active, it notes the log start offsets. The other cluster keeps
+//!   its records below them.
+//! - When the destination returns after a failover, it stores a permit up to its log end offsets.
+//! - When both logs are equal again, the permit ends. Records that were saved to a rescue topic
+//!   while the repair waited for approval then count as removed.
+//! - When the reverse mirror's state topic appears on the source, it notes that topic's id, so that
+//!   its loss can be detected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,15 +41,21 @@ pub(super) struct RoleChanges {
 /// The notes that still have to be written to the state topic.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct DueNotes {
+    /// The topics that have become active on the destination.
     activated: Vec<Arc<str>>,
+    /// The topics that need the permit of a failover.
     returned: Vec<Arc<str>>,
+    /// The permits that are no longer needed.
     used_permits: BTreeMap<Arc<str>, RepairPermit>,
+    /// The topics whose records were saved before their repair was approved, and are gone now.
     ended_rescues: Vec<Arc<str>>,
+    /// The id of the source's state topic.
     other_state_topic: Option<ShortId>,
 }
 
 impl RoleChanges {
-    /// Only the mirror's coordinator may call this.
+    /// Starts writing the notes that are due, unless a write is in progress. Only the process that
+    /// coordinates the mirror may call this.
     pub(super) fn check(
         &mut self,
         context: &Arc<Context>,
@@ -76,7 +84,8 @@ impl RoleChanges {
         self.is_writing = true;
         let context = Arc::clone(context);
         effects.push(Effect::run(async move {
-            // The pause is here, because the reconciler's other checks must not wait for it.
+            // Pause before the retry here, in the background, so that the reconciler's other work
+            // does not wait for it.
             if Box::pin(write(&context, due)).await.is_err() {
                 sleep(RETRIES.cap).await;
             }
@@ -89,7 +98,8 @@ impl RoleChanges {
     }
 }
 
-/// The stopped topics whose log starts are not noted yet.
+/// Returns the topics that a switch or failover has made active on the destination, and whose log
+/// start offsets are not noted yet.
 fn activated_topics(context: &Context, topics: &TopicTable) -> Vec<Arc<str>> {
     let noted = context
         .states
@@ -107,8 +117,8 @@ const fn awaits_permit(planned: &TopicPlan) -> bool {
     planned.follows_failover && matches!(planned.phase, MirrorPhase::Copying)
 }
 
-/// The topics that are mirrored in this direction after a failover, and have not received that
-/// failover's permit yet.
+/// A failover approves removing the unmirrored records of the failed cluster. Returns the topics
+/// that are now mirrored back into that cluster, and have not received this permit yet.
 fn returned_topics(context: &Context, plan: &Plan) -> Vec<Arc<str>> {
     let noted = context
         .states
@@ -121,7 +131,7 @@ fn returned_topics(context: &Context, plan: &Plan) -> Vec<Arc<str>> {
         .collect()
 }
 
-/// The permits of the topics whose logs are equal.
+/// Returns the permits that are no longer needed, because both logs of their topics are equal.
 fn used_permits(context: &Context, topics: &TopicTable) -> BTreeMap<Arc<str>, RepairPermit> {
     let model = context.states.model();
     let mut permits = model.note_values(NoteKind::RepairAllowed, &context.mirror, Note::permit);
@@ -133,7 +143,9 @@ fn used_permits(context: &Context, topics: &TopicTable) -> BTreeMap<Arc<str>, Re
     permits
 }
 
-/// The topics with an undecided early rescue whose logs are equal now.
+/// Returns the topics whose diverged records were saved to a rescue topic while the repair waited
+/// for approval, and whose logs are equal now. The saved records must be gone from such a topic,
+/// but that is not recorded yet.
 fn ended_rescues(context: &Context, topics: &TopicTable) -> Vec<Arc<str>> {
     let model = context.states.model();
     let rescues = model.note_values(NoteKind::EarlyRescue, &context.mirror, Note::early_rescue);
@@ -150,8 +162,9 @@ fn ended_rescues(context: &Context, topics: &TopicTable) -> Vec<Arc<str>> {
         .collect()
 }
 
-/// The id of the source's state topic, if the note lacks it. An outdated note stays while it is the
-/// evidence that the source has lost its records of a topic.
+/// Returns the id of the source's state topic, if the note has none or a different one. An outdated
+/// note is not replaced while it is the evidence that the source has lost its state records of a
+/// topic.
 fn unnoted_state_topic(context: &Context, pairing: &Pairing, plan: &Plan) -> Option<ShortId> {
     let listed = pairing.source_state_topic()?;
     let key = NoteKind::OtherStateTopic.of_mirror(&context.mirror);
@@ -162,13 +175,13 @@ fn unnoted_state_topic(context: &Context, pairing: &Pairing, plan: &Plan) -> Opt
         .topics
         .values()
         .any(|topic| topic.lost_records_at.is_some());
-    // Nothing would remove the note of a mirror that has no record.
+    // Write no note for a mirror without a state record, because nothing would ever remove it.
     let has_record = model.mirror(&context.mirror).is_some();
     let has_pair_run = !matches!(plan.link, Link::Unreadable | Link::NeverRan);
     (has_pair_run && has_record && !is_noted && !is_evidence).then_some(listed)
 }
 
-/// Writes all notes that it can, and fails if one is still due.
+/// Writes as many of the `due` notes as it can. Fails if one could not be written.
 async fn write(context: &Context, due: DueNotes) -> Result<(), StepError> {
     let mirror = &context.mirror;
     if !due.used_permits.is_empty() {
@@ -214,15 +227,15 @@ async fn note_log_starts(context: &Context, topics: &[Arc<str>]) -> Result<(), S
     Ok(())
 }
 
-/// Gives the permit of a failover to those `topics` that are mirrored in this direction after one.
-/// Fails if the log end offsets of such a topic are unknown.
+/// Stores the permit that a failover grants, for those `topics` that are mirrored back into the
+/// failed cluster. Fails if the log end offsets of such a topic are unknown.
 pub(super) async fn note_returns(
     context: &Context,
     pairing: &Pairing,
     mut topics: Vec<Arc<str>>,
 ) -> Result<(), StepError> {
-    // The counters of direction changes are read before the plan, so a permit cannot carry over
-    // past a later change.
+    // `turn` counts a topic's changes of direction. It is read before the plan and sent with the
+    // permit, so the permit cannot apply if the direction has changed again since.
     let turns = context.pick(|record| Some(record.turn));
     let plan = Box::pin(context.states.current_plan(pairing)).await;
     let plan = plan.map_err(|error| StepError::Waiting(error.to_string()))?;

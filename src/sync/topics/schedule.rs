@@ -18,9 +18,9 @@ pub(super) const RETRIES: Backoff = Backoff {
 /// The timers of the reconciler.
 #[derive(Debug)]
 pub(super) struct Timers {
-    /// `None` while the listing of a round runs.
+    /// When the next round starts. `None` while a round is waiting for the clusters' metadata.
     round: Option<Instant>,
-    /// `None` if the state topic has not changed.
+    /// When the next check starts. `None` if the state topic has not changed.
     check: Option<Instant>,
     /// Something in this round must be retried.
     needs_retry: bool,
@@ -63,7 +63,8 @@ impl Timers {
         }
     }
 
-    /// Brings the next round forward, unless a listing runs.
+    /// Makes the next round start after `pause` at the latest. Does nothing while a round is
+    /// waiting for the clusters' metadata.
     pub(super) fn round_within(&mut self, pause: Duration) {
         self.round = self.round.map(|round| round.min(Instant::now() + pause));
     }
@@ -88,8 +89,8 @@ impl Timers {
     }
 }
 
-/// The pause between two publications during a burst of new topics: per published partition, and
-/// its upper limit.
+/// The pause between two publications while many new topics are being prepared: this much for each
+/// published partition, up to `LONGEST_BURST_PAUSE`.
 const BURST_PAUSE: Duration = Duration::from_millis(4);
 const LONGEST_BURST_PAUSE: Duration = Duration::from_secs(5);
 
@@ -110,9 +111,9 @@ impl Publication {
         }
     }
 
-    /// The earliest time of the next publication. Each publication reads all topics, and the group
-    /// then assigns all partitions again. So the pause grows with the partitions while
-    /// `more_follow`.
+    /// Returns the earliest time of the next publication. Each publication reads all topics, and
+    /// all partitions are then assigned to the truemirror processes again. So while further topics
+    /// wait to be prepared (`more_follow`), the pause grows with the number of partitions.
     pub(super) fn next_at(&self, more_follow: bool) -> Instant {
         let partitions = if more_follow { self.partitions } else { 0 };
         let burst = (BURST_PAUSE * partitions).min(LONGEST_BURST_PAUSE);
@@ -123,7 +124,8 @@ impl Publication {
 /// The earlier contacts with the source, which decide how long its next listing may take.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SourceKnowledge {
-    /// Every topic was listed once, if only at the destination.
+    /// The mirror's topics are known. If the source was unreachable, they come from the state topic
+    /// and the destination's metadata.
     pub(super) are_topics_known: bool,
     /// A source broker has responded since this process started.
     pub(super) has_answered: bool,
@@ -132,16 +134,19 @@ pub(super) struct SourceKnowledge {
 }
 
 impl SourceKnowledge {
-    /// The timeout for listing the source. No partition has an owner before the topics are known,
-    /// so a stop waits for this listing, and must not wait longer than for any unreachable source.
-    /// A round also lists the destination only after the source. So only a source that has
-    /// responded gets the full `request_timeout`.
+    /// Returns the timeout for listing the source's topics. Only a source that has responded before
+    /// gets the full `request_timeout`, and only once the topics are known.
+    ///
+    /// Until then no partition is assigned to a process, so a failover has to wait for this
+    /// listing. It must not wait longer than for any unreachable source. A slow listing also delays
+    /// that of the destination, which a round requests afterwards.
     pub(super) fn listing_timeout(self) -> Duration {
         if self.are_topics_known && self.has_answered {
             Duration::MAX
         } else if !self.are_topics_known && self.has_failed && !self.has_answered {
-            // The state topic was not loaded at the end of the first listing. The source has had
-            // its time.
+            // The first listing has failed, and the topics are still unknown only because the state
+            // topic was not loaded by then. That listing has already waited for the source, so do
+            // not wait as long again.
             Duration::from_secs(1)
         } else {
             SILENT

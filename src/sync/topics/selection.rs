@@ -1,6 +1,7 @@
 //! Decides from `mirror.topics` which topics this process reconciles. If a configuration reload
-//! deselects a topic and `on_unselected` is `"stop"`, it stops that topic as an operator would. It
-//! works on listings that the caller has fetched.
+//! deselects a topic and `on_unselected` is `"stop"`, it *stops* that topic as an operator would:
+//! mirroring ends, and the topic becomes writable on the destination. It works on metadata that the
+//! caller has fetched.
 
 use std::sync::Arc;
 
@@ -44,7 +45,7 @@ impl Selection {
         &self.selector
     }
 
-    /// True for a topic of the `source` that a round must compare with the destination.
+    /// True for a topic of the `source` that the reconciler must compare with the destination.
     pub(super) fn reconciles(&self, context: &Context, name: &Arc<str>, source: &Metadata) -> bool {
         match self.selector.selection(name, source) {
             TopicSelection::NotConfigured => self.awaits_stop(context, name),
@@ -59,13 +60,15 @@ impl Selection {
         self.on_unselected
     }
 
-    /// True for a recorded topic that this process looks after. Its origin does not matter:
-    /// whatever has a record must be able to stop.
+    /// True if this process looks after a topic that has a state record. Unlike `reconciles`, it
+    /// ignores which cluster the topic originally came from: it must be possible to stop any topic
+    /// that has a state record.
     pub(super) fn includes(&self, context: &Context, name: &Arc<str>) -> bool {
         self.filter().matches(name) || self.awaits_stop(context, name)
     }
 
-    /// A topic outside of the configuration belongs to the mirror until it is STOPPED.
+    /// True for a topic that is being stopped, or is about to be. Even if the configuration no
+    /// longer selects it, it belongs to the mirror until it is STOPPED.
     fn awaits_stop(&self, context: &Context, name: &Arc<str>) -> bool {
         context
             .record(name)
@@ -87,13 +90,14 @@ impl Selection {
                 .any(|filter| filter.matches(name) && filter.prefix == self.filter().prefix)
     }
 
-    /// True for a recorded topic that the configuration does not select. A topic with another
-    /// prefix is the result of a mistake, which halts the whole mirror.
+    /// True for a topic with a state record that the configuration does not select. False if its
+    /// name lacks the configured topic prefix: the prefix was then changed by mistake, which halts
+    /// the whole mirror.
     pub(super) fn is_outside(&self, name: &str) -> bool {
         !self.filter().matches(name) && name.starts_with(self.filter().prefix.text())
     }
 
-    /// True for such a topic, unless it is about to be stopped.
+    /// True for a topic that the configuration does not select, unless it is about to be stopped.
     pub(super) fn keeps_unselected(&self, name: &str) -> bool {
         self.is_outside(name) && !self.is_excluded(name)
     }

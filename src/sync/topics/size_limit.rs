@@ -1,7 +1,8 @@
-//! A mirrored topic can be larger than its source, because of the fillers (placeholder records)
-//! that keep offsets identical. Restoring the source's `retention.bytes` at a stop could then
-//! delete real records. This file measures the excess while the source is still available, and
-//! raises the limit at the stop if necessary. `domain::topics::size_limit` calculates the limit.
+//! A mirrored topic can be larger than its source, because of the placeholder records that keep
+//! offsets identical. A *stop* ends mirroring in a switch or failover, and restores the source's
+//! `retention.bytes`, which could then delete real records. This file measures the excess while the
+//! source is still available, and raises the limit at the stop if necessary.
+//! `domain::topics::size_limit` calculates the limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,13 +33,14 @@ use super::describe::destination_defaults;
 use super::step_error::StepError;
 use crate::configs::final_changes::Restorations;
 
-/// The longest wait for a size or an offset. Applications wait for the end of a stop, so a fact
-/// that takes longer stays unknown, and the topic gets more room instead.
+/// The longest wait for a size or an offset. Applications wait for the stop to complete, so a value
+/// that takes longer is treated as unknown, and the topic gets a higher limit instead.
 const TIME_LIMIT: Duration = Duration::from_secs(1);
 
 type Sizes = BTreeMap<TopicPartition, i64>;
 
-/// The `retention.bytes` that a stop restores; `None` if the mirror does not hold this config.
+/// Returns the `retention.bytes` that a stop restores; `None` if mirroring does not override this
+/// config.
 fn restored_limit(record: &TopicValue) -> Option<ConfigChange> {
     let mut configs = record.restored_configs.iter();
     configs.find(|(key, _)| &**key == RETENTION_BYTES).cloned()
@@ -49,7 +51,8 @@ fn parse_limit(value: &str) -> Option<i64> {
     value.parse().ok().filter(|limit| *limit >= 0)
 }
 
-/// The limits that these restored configs put in force. Leaves out topics without a limit.
+/// Returns, for each topic, the size limit that applies once its `retention.bytes` is restored.
+/// Leaves out topics without a limit.
 async fn limits(
     context: &Context,
     restored: BTreeMap<Arc<str>, ConfigChange>,
@@ -65,7 +68,8 @@ async fn limits(
     Ok(limits.collect())
 }
 
-/// Notes by how much each copy with a limit exceeds its original. A failover cannot measure that.
+/// Records by how many bytes each destination topic with a size limit exceeds its source topic.
+/// This is done in advance, because the source is unreachable during a failover.
 pub(super) async fn note_excess(
     context: &Context,
     listings: BySide<Arc<Metadata>>,
@@ -80,7 +84,8 @@ pub(super) async fn note_excess(
     let limits = limits(context, restored).await?;
     let topics: Vec<_> = limits.keys().cloned().collect();
 
-    // In this order, new records cannot make a copy seem larger than its original.
+    // The destination is measured first. Records that arrive in between then cannot make it seem
+    // larger than the source.
     let time_limit = context.request_timeout;
     let copies = log_sizes(
         &context.destination,
@@ -142,7 +147,8 @@ struct TopicMeasurements {
     ends: BTreeMap<Arc<str>, OffsetsByPartition>,
 }
 
-/// Raises the planned `retention.bytes` of those `topics` that need more room than their originals.
+/// Raises the planned `retention.bytes` of those `topics` that need more room than they did on the
+/// source.
 pub(super) async fn raise_retention_bytes(
     context: &Context,
     topics: Vec<Arc<str>>,
@@ -158,8 +164,9 @@ pub(super) async fn raise_retention_bytes(
     }
 
     let mut measured = Box::pin(measure(context, limits.keys().cloned().collect())).await?;
-    // Brokers report only local bytes, while retention also counts remote ones. A tiered original
-    // seems smaller than it is, which only adds room.
+    // Ignore the destination's sizes for topics with tiered storage: brokers report only local
+    // bytes, while retention also counts remote ones. The source's sizes can stay. If they are too
+    // small, that only raises the limit further.
     measured.sizes.destination.retain(|partition, _| {
         let current = plans.get(&partition.topic).map(Restoration::current);
         current.is_some_and(|configs| !configs.is_empty() && Tiering::of(configs) == Tiering::Off)
@@ -197,7 +204,8 @@ async fn measure(context: &Context, topics: Vec<Arc<str>>) -> Result<TopicMeasur
         timeout(TIME_LIMIT, reading).await.unwrap_or_default()
     };
 
-    // A failover must not wait for a source that was unreachable during its stop.
+    // Do not ask the source about topics that were stopped without it. It is probably still
+    // unreachable, and a failover must not wait for it.
     let stops = context.states.model().stop_notes(&context.mirror);
     let mut with_source = topics.clone();
     with_source.retain(|name| {
@@ -274,8 +282,8 @@ fn raised_limit(
     })
 }
 
-/// The limit that the owner of the topic has chosen. `limit` can be one that an earlier stop at
-/// either site has raised, and that nobody has lowered again.
+/// Returns the limit that the topic's administrator has chosen. That is not always `limit`, which
+/// an earlier stop on either cluster may have raised, without anybody lowering it again.
 fn limit_of_owner(context: &Context, name: &Arc<str>, limit: i64) -> i64 {
     let ours = context
         .states

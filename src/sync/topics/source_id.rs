@@ -1,7 +1,7 @@
-//! Checks that the source is still the cluster that the mirror started with, and that the topic
-//! prefix is unchanged. Otherwise the mirror is halted, and the caller fails its topics. It also
-//! records the cluster ID and a fingerprint of the mirror's settings in the state topic, and warns
-//! if processes disagree on those settings.
+//! Checks that the source is still the cluster that the mirror started with, and that the prefix
+//! for the names of mirrored topics is unchanged. Otherwise the mirror is halted, and the caller
+//! fails its topics. It also records the cluster ID and a fingerprint of the mirror's settings in
+//! the state topic, and warns if processes disagree on those settings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,8 @@ use super::context::Context;
 use super::events::{Effect, Event};
 
 /// How long the recorded settings may differ from those of this process without a warning. They
-/// differ after every ordinary change, until the coordinator has started or reloaded.
+/// differ after every ordinary change, until the process that coordinates the mirror has restarted
+/// or reloaded its configuration.
 const SETTINGS_GRACE: Duration = Duration::from_secs(60);
 
 /// The expected source of a mirror.
@@ -29,8 +30,8 @@ pub(super) struct SourceId {
     /// The cluster id in the configuration.
     configured: Option<Arc<str>>,
     fingerprint: i64,
-    /// Why the mirror is halted: the source is another cluster than before, or the prefix has
-    /// changed.
+    /// Why the mirror is halted: the source is a different cluster than before, or the prefix for
+    /// topic names has changed.
     halted: Option<Reason>,
     coordinator_settings: CoordinatorSettings,
 }
@@ -125,7 +126,8 @@ impl SourceId {
     }
 }
 
-/// How the settings that the mirror's coordinator recorded compare with those of this process.
+/// How the settings of this process compare with those recorded by the process that coordinates the
+/// mirror.
 #[derive(Clone, Copy, Debug)]
 enum CoordinatorSettings {
     Same,
@@ -154,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_persistent_difference_in_settings_is_reported() {
+    fn only_a_lasting_difference_between_the_mirror_settings_of_processes_is_reported() {
         let start = Instant::now();
         let mut settings = CoordinatorSettings::Same;
         let differences = [0..5, 100..300, 400..500];

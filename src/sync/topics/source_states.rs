@@ -1,5 +1,5 @@
 //! Follows truemirror's state topic on the source cluster, which exists if other mirrors write to
-//! that cluster. They may mirror the same topics in the other direction, so their records are
+//! that cluster. They may mirror the same topics in the other direction, so their state records are
 //! needed to prevent replication loops and to fail back. This file only reads.
 
 use std::sync::Arc;
@@ -43,8 +43,8 @@ impl SourceStates {
         })
     }
 
-    /// Begins to read the state topic `name` when the source first lists it. True if the reading
-    /// begins now.
+    /// Begins to read the state topic `name` when it first appears in the source's metadata.
+    /// Returns true if the reading begins now.
     pub(super) fn open(
         &mut self,
         context: &Context,
@@ -62,7 +62,7 @@ impl SourceStates {
             Arc::clone(name),
             count(listed),
             context.request_timeout,
-            // The reconciler ends the reading when it is dropped.
+            // This token is never cancelled. The reading ends when the reconciler is dropped.
             CancellationToken::new(),
         );
         effects.push(Effect::run(async move {
@@ -85,12 +85,13 @@ impl SourceStates {
         true
     }
 
-    /// A mirror into the source that copies this topic from our destination.
+    /// Returns the name of a mirror that copies this topic in the opposite direction, from our
+    /// destination to our source. Mirroring the topic as well would be a replication loop.
     pub(super) fn reverse_mirror(&self, context: &Context, topic: &Arc<str>) -> Option<Arc<str>> {
         let model = &self.reading.as_ref()?.model;
         let destination_id = context.destination.cluster_id()?;
-        // If this mirror has stopped the topic, mirroring by the reverse mirror is a change of
-        // direction, not a loop.
+        // If a switch or failover has ended this mirror's copying of the topic, its configured
+        // reverse mirror is expected to copy it back. That is a change of direction, not a loop.
         let is_stopped = context
             .record(topic)
             .is_some_and(|record| !record.is_unfinished());

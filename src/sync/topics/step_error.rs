@@ -30,8 +30,8 @@ pub(super) enum StepError {
     /// The step is retried, and logged only at DEBUG. Usually a broker was unreachable, which is
     /// reported once for the cluster.
     Unreached(String),
-    /// The step is retried. An election is in progress, or the cluster is slow. The log names each
-    /// new text once.
+    /// The step is retried. An election is in progress, or the cluster is slow. The message is
+    /// logged once, and again only when it changes.
     Waiting(String),
     /// A cluster rejects the step, and an operator should read why. The step is retried, because
     /// the cluster may allow it later.
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rejections_have_a_remedy_and_retriable_errors_wait() {
+    fn rejected_admin_requests_get_a_remedy_and_retriable_errors_only_wait() {
         let cases = [
             (29, true, "--operation Create --topic t"),
             (31, true, "kafka-acls.sh"),

@@ -1,7 +1,7 @@
 //! Queues the *steps* of all topics, and limits how many run at once. A step creates a topic or
-//! adds partitions, applies its config overrides (a *hold*), restores its configs after a stop, or
-//! repairs it. Each kind has its own limit, so that slow creations do not delay the others. `topic`
-//! decides which step a topic needs.
+//! adds partitions, applies its config overrides (a *hold*), restores its configs after a switch or
+//! failover has stopped its mirroring, or repairs it. Each kind has its own limit, so that slow
+//! creations do not delay the others. `topic` decides which step a topic needs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,19 +21,21 @@ use super::hold::hold_or_wait;
 use super::recreate::recreate;
 use super::restore::{restore, restore_together};
 
-/// Holds of different topics that run at the same time, and as many other steps. They share their
-/// requests.
+/// How many holds run at the same time. The steps without a queue of their own have a separate
+/// limit of the same size. Concurrent steps combine their requests.
 const AT_ONCE: usize = 100;
 
-/// How many topics are created or expanded at the same time. After a rejection each sends its own
-/// requests, and a connection allows 256.
+/// How many topics are created or expanded at the same time. If their combined request is rejected,
+/// each topic sends its own, and a connection allows only 256 requests at a time.
 const MUTATED_AT_ONCE: usize = 200;
 
-/// A recreation reads logs, so it starts only while fewer steps run.
+/// A repair reads logs, so it starts only while fewer than this many steps of the general queue
+/// run.
 const RECREATED_AT_ONCE: usize = 8;
 
-/// Stopped topics that share their requests. The last round of each set reads all groups, so sets
-/// are large. The queue of a state partition must have room for a decision of each.
+/// How many stopped topics are restored as one set, with combined requests. Sets are large, because
+/// each one syncs the consumer offsets a last time, which reads all groups. The upper bound is the
+/// write queue of a state topic partition, which must have room for one entry for each topic.
 const RESTORED_TOGETHER: usize = 2_500;
 
 /// Steps that start in sets, whenever half of the slots are free. The steps of a set then share
@@ -75,7 +77,8 @@ pub(super) struct StepQueue {
     /// Mirroring starts as soon as a topic has its config overrides, so this step does not wait
     /// until all other topics are created.
     holds: StepBatches<AT_ONCE>,
-    /// Clients wait for these steps, so they have a queue of their own.
+    /// The topics whose configs are to be restored. Clients wait for these steps, so they have a
+    /// queue of their own.
     restores: VecDeque<Arc<str>>,
     restoring: usize,
 }
@@ -139,8 +142,8 @@ const fn is_mutation(step: &TopicAction) -> bool {
     matches!(step, TopicAction::Create | TopicAction::Grow { .. })
 }
 
-/// The futures of restores. Several topics first share their requests. The step of each topic then
-/// does what is left, and reports.
+/// Returns one future for each topic to restore. Several topics are first restored together, with
+/// combined requests. Each topic's own step then does what is left, and reports the result.
 pub(super) fn start_restores(
     context: &Arc<Context>,
     topics: Vec<Arc<str>>,
@@ -157,7 +160,8 @@ pub(super) fn start_restores(
     };
     let together = together.boxed().shared();
 
-    // After an error each topic sends its own requests, and a connection takes only so many.
+    // If the combined attempt fails, each topic sends its own requests. Limit those, because a
+    // connection allows only so many at a time.
     let permits = Arc::new(Semaphore::new(AT_ONCE));
     let steps = topics.into_iter().map(step).map(|step| {
         let together = together.clone();
@@ -172,7 +176,7 @@ pub(super) fn start_restores(
     steps.collect()
 }
 
-/// The ids of the original and of the copy.
+/// The ids of the source topic and of the destination topic.
 fn ids_of(entry: &TopicEntry) -> BySide<TopicId> {
     BySide {
         source: entry.source_topic_id,
@@ -180,7 +184,8 @@ fn ids_of(entry: &TopicEntry) -> BySide<TopicId> {
     }
 }
 
-/// The future of a step. `entry` is absent if the topic was recovered while the step waited.
+/// Returns the future that runs a step. `entry` is absent if an operator recovered the topic while
+/// the step was queued, which removes it from the table of topics.
 pub(super) fn start(
     context: Arc<Context>,
     topic: Arc<str>,
@@ -223,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_batch_of_steps_starts_when_half_of_the_slots_are_free() {
+    fn the_next_batch_of_topic_operations_starts_when_half_of_the_slots_are_free() {
         for (running, waiting, started) in [(0, 9, 4), (3, 9, 0), (2, 9, 2), (2, 1, 1), (0, 0, 0)] {
             let mut sets = StepBatches::<4> {
                 waiting: (0..waiting)

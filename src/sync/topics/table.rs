@@ -1,6 +1,7 @@
-//! The reconciler's in-memory table of a mirror's topics. It adds topics as they are listed or
-//! found in the state topic, removes those that are no longer mirrored, and dispatches events to
-//! each. The state machine of a single topic is in `topic`.
+//! The reconciler's in-memory table of a mirror's topics. It adds topics as they are found in the
+//! source's metadata or in the state topic, removes those that are no longer mirrored, and
+//! dispatches events to each. The state machine of a single topic is in `topic`. A *step* is
+//! asynchronous work for one topic, such as creating it.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,8 @@ pub(super) struct TopicTable {
     topics: BTreeMap<Arc<str>, Topic>,
     /// True once the topics in the state topic have been added.
     seeded: bool,
-    /// The topics that are no longer mirrored. The table has one only until its step has ended.
+    /// The topics that are no longer mirrored. Such a topic stays in `topics` only until its
+    /// current step has ended.
     set_aside: BTreeSet<Arc<str>>,
 }
 
@@ -58,12 +60,13 @@ impl TopicTable {
         self.seeded
     }
 
-    /// Adds the topics that the state topic lists, with their ids. They belong to the mirror even
-    /// if the source does not respond. True if a topic is new.
+    /// Adds the topics that have a state record, with their ids. They belong to the mirror even if
+    /// the source does not respond. Returns true if a topic was added.
     pub(super) fn seed(&mut self, context: &Context, is_ours: impl Fn(&Arc<str>) -> bool) -> bool {
         let (records, states) = if self.seeded {
-            // A topic that the configuration does not include any more may be stopped later, and
-            // must then be restored.
+            // After the first call, only add topics whose mirroring is being stopped. An operator
+            // can stop a topic that the configuration no longer includes, and its configs must then
+            // be restored.
             let stopping = context.pick(|record| {
                 let is_stopping = record.is_to_be_given_back() || record.stop_adds.is_some();
                 is_stopping.then(|| record.clone())
@@ -84,8 +87,9 @@ impl TopicTable {
         self.set_aside.contains(name)
     }
 
-    /// Removes the topics that are no longer mirrored, and adds those that are mirrored or stopped
-    /// again. True if these topics have changed.
+    /// Takes the new set of `topics` that are no longer mirrored, and removes them from the table.
+    /// Adds back those that have left the set, because they are mirrored again or are being
+    /// stopped. Returns true if the set has changed.
     pub(super) fn set_aside(
         &mut self,
         context: &Context,
@@ -140,7 +144,9 @@ impl TopicTable {
         }
     }
 
-    /// Handles a listing of the source. Forgets a missing topic if the mirror never started on it.
+    /// Handles the topics that are missing from the `source` metadata, except those that
+    /// `is_explained` accepts. Removes such a topic if the mirror never started on it, and
+    /// otherwise sends it `SourceMissed`.
     pub(super) fn on_missed(
         &mut self,
         context: &Arc<Context>,
@@ -160,7 +166,8 @@ impl TopicTable {
         });
     }
 
-    /// Removes the topics whose records the coordinators remove. True while there are such records.
+    /// Removes the topics whose state records are being deleted, because the topic is gone or will
+    /// not be mirrored again. Returns true while such a deletion is in progress.
     pub(super) fn remove_ended(&mut self, context: &Context) -> bool {
         let ended = context
             .states
@@ -170,7 +177,8 @@ impl TopicTable {
         !ended.is_empty()
     }
 
-    /// Removes a topic that an operator has recovered. The next round checks it as if it were new.
+    /// Removes a topic on which an operator has run `truemirror recover`. The next listing of both
+    /// clusters adds it again as if it were new.
     pub(super) fn forget(&mut self, context: &Context, name: &Arc<str>) -> Effect {
         info!(
             mirror = %context.mirror, topic = %name,
@@ -193,7 +201,8 @@ impl TopicTable {
         recovered.collect()
     }
 
-    /// Hands each topic its record. True if the published topics change.
+    /// Passes each topic its current state record. Returns true if the topics must be published to
+    /// the data path again.
     pub(super) fn follow_records(&mut self, context: &Arc<Context>, effects: &mut Effects) -> bool {
         let mut changed = false;
         for (name, record) in context.records() {
@@ -205,8 +214,9 @@ impl TopicTable {
         changed
     }
 
-    /// Queues recreations unless the mirror `is_halted`, then holds, then restores. Only the
-    /// mirror's coordinator may call this. `is_known` says that every topic was listed once.
+    /// Queues the steps that the state topic calls for: repairs (unless the mirror `is_halted`),
+    /// then config overrides, then config restores. Only the process that coordinates the mirror
+    /// may call this. `is_known` says that the table has all of the mirror's topics.
     pub(super) fn queue_due(
         &mut self,
         context: &Arc<Context>,

@@ -22,8 +22,8 @@ use crate::topics::events::ListingError;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The reconciler of mirror "m", which mirrors every topic, in a process that knows what `states`
-/// does.
+/// Builds the reconciler of mirror "m", which mirrors every topic. `states` has the contents of the
+/// state topic.
 fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<TopicSet>>) {
     let cluster = |side| Cluster::new(ClusterOptions::new(side, vec!["127.0.0.1:1".into()]));
     let contact = |side| Arc::new(Contact::new("m", side));
@@ -75,8 +75,7 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
     )
 }
 
-/// A round in which the source has the first topics and the destination the others, each with one
-/// partition.
+/// Gives the reconciler the metadata of both clusters, with these topics of one partition each.
 fn listed(reconciler: &mut TopicReconciler, at_source: &[&str], at_destination: &[&str]) {
     let listings = BySide {
         source: cluster("source", at_source),
@@ -151,7 +150,7 @@ async fn a_mirror_that_is_being_deleted_at_startup_publishes_an_empty_topic_set(
 }
 
 #[tokio::test]
-async fn a_new_source_topic_is_not_mirrored_after_all_topics_were_stopped() {
+async fn a_new_source_topic_is_not_mirrored_after_mirroring_of_all_topics_was_stopped() {
     for (desired, with_all, begins) in [
         (DesiredState::Mirroring, false, true),
         (DesiredState::Stopped, false, true),
@@ -169,7 +168,7 @@ async fn a_new_source_topic_is_not_mirrored_after_all_topics_were_stopped() {
 }
 
 #[tokio::test]
-async fn a_topic_missing_from_the_source_fails_unless_it_is_stopped() {
+async fn a_topic_missing_from_the_source_fails_unless_its_mirroring_was_stopped() {
     for (desired, fails) in [
         (DesiredState::Mirroring, true),
         (DesiredState::Stopped, false),
@@ -202,7 +201,7 @@ async fn a_deleted_topic_stays_failed_only_if_mirroring_had_started() {
 }
 
 #[tokio::test]
-async fn without_the_source_only_previously_mirrored_topics_become_ready() {
+async fn with_an_unreachable_source_only_previously_mirrored_topics_become_ready() {
     let (mut reconciler, _shown) = reconciler_of_all(Handle::from_state_records(vec![begun()]));
     listed(&mut reconciler, &["t", "new"], &[]);
     let silent = Err(ListingError::Unresponsive);
@@ -221,13 +220,13 @@ async fn without_the_source_only_previously_mirrored_topics_become_ready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn topics_are_unknown_until_the_source_state_topic_loads_or_times_out() {
+async fn the_topic_set_is_incomplete_until_the_source_state_topic_loads_or_times_out() {
     let (mut reconciler, shown) = reconciler_of_all(Handle::from_state_records(vec![begun()]));
     let at_source = ["t", "__mirror_state"];
     listed(&mut reconciler, &at_source, &["t"]);
     let set = Arc::clone(&shown.borrow());
     assert!(!set.known, "{set:?}");
-    // It cannot be read, so the wait times out.
+    // The source's state topic cannot be read, so the reconciler's wait for it times out.
     tokio::time::advance(60 * SECOND).await;
     listed(&mut reconciler, &at_source, &["t"]);
     let set = Arc::clone(&shown.borrow());
@@ -235,7 +234,7 @@ async fn topics_are_unknown_until_the_source_state_topic_loads_or_times_out() {
 }
 
 #[tokio::test]
-async fn a_topic_loses_its_overrides_when_another_process_restores_its_configs() {
+async fn config_overrides_count_as_removed_when_another_process_restores_the_configs() {
     let (reconciler, _) = reconciler_of_all(Handle::from_state_records(vec![begun()]));
     let hold = truemirror_domain::topics::desired::Hold {
         max_message_bytes: 1,
@@ -252,7 +251,8 @@ async fn a_topic_loses_its_overrides_when_another_process_restores_its_configs()
         &reconciler.context,
         &mut Effects::new(),
     );
-    // The first record is older than the hold.
+    // The first state record has no overrides, but it was written before they were applied, so it
+    // must not count as a restore.
     for (record, is_held) in [(&restored, true), (&held, true), (&restored, false)] {
         let follow_up = topic.on(
             TopicEvent::RecordRead(record),
@@ -288,7 +288,7 @@ fn config_overrides_do_not_wait_for_the_creation_of_other_topics() {
 }
 
 #[test]
-fn throttled_topic_creations_do_not_block_other_steps() {
+fn throttled_topic_creations_do_not_block_work_on_other_topics() {
     let prepare = |step| TopicWork::Prepare {
         partitions: 1,
         step,
@@ -318,7 +318,7 @@ fn throttled_topic_creations_do_not_block_other_steps() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reading_configs_from_an_unresponsive_source_ends_when_the_topic_stops() {
+async fn reading_configs_from_an_unresponsive_source_ends_when_mirroring_is_stopped() {
     for (desired, state, waits) in [
         (DesiredState::Stopped, PartitionState::Stopped, false),
         (DesiredState::Stopped, PartitionState::Stopping, true),

@@ -22,8 +22,8 @@ use truemirror_removal::{RepairBlocker, Subject, Unknown};
 
 use super::step_error::StepError;
 
-/// The time in which a producer that is alive is expected to write. A slower one is seen at a later
-/// try.
+/// How long the topic is watched for writes. A live producer is expected to write within this time,
+/// and a slower one is noticed when the repair is retried.
 const WRITE_WATCH: Duration = Duration::from_secs(1);
 
 /// Fails unless all transactions in the destination topic are known to have ended. Must be called
@@ -35,9 +35,9 @@ pub(super) async fn ensure_transactions_ended(subject: &Subject<'_>) -> Result<(
 }
 
 /// Like [`ensure_transactions_ended`], but for the decision to repair, which removes nothing yet.
-/// Also succeeds while clients are writing records: their transactions may never end, and the guard
-/// that follows must see those writes and hand the topic to an operator. Markers alone do not count
-/// as client writes.
+/// Also succeeds while clients are writing records. Their transactions may never end, so the repair
+/// must go on to `repair_guard`, which notices the writes and leaves the topic to an operator.
+/// Markers alone do not count as client writes.
 pub(super) async fn ensure_transactions_ended_or_alive(
     subject: &Subject<'_>,
 ) -> Result<(), StepError> {
@@ -49,12 +49,12 @@ pub(super) async fn ensure_transactions_ended_or_alive(
     if clients_write { Ok(()) } else { Err(blocker) }
 }
 
-/// Fails unless it is known that no coordinator will write a marker into the destination topic.
-/// Must be called before each truncation.
+/// Fails unless it is known that no transaction coordinator will write a marker into the
+/// destination topic. Must be called before each truncation.
 ///
 /// Records of an open transaction that no coordinator lists are not a blocker here. A truncation
-/// leaves such records when it removes the marker of a long transaction. No marker follows them,
-/// and the next truncation removes them after the rescue has saved them.
+/// leaves such records when it removes the marker of a long transaction. No marker will follow
+/// them, and the next truncation removes them, after they have been saved to the rescue topic.
 pub(super) async fn ensure_no_marker_follows(subject: &Subject<'_>) -> Result<(), StepError> {
     let cluster = subject.clusters.destination;
     ensure_visible(subject).await?;
@@ -93,8 +93,8 @@ async fn ensure_visible(subject: &Subject<'_>) -> Result<TransactionListing, Ste
     }
 }
 
-/// Why the transactions of the topic allow no repair now. The outer error says that they are
-/// unknown.
+/// Returns the error that says why open transactions block the repair, or `None` if they do not.
+/// Fails if the transactions cannot be read.
 async fn find_blocker(subject: &Subject<'_>) -> Result<Option<StepError>, StepError> {
     let cluster = subject.clusters.destination;
     let timeout = subject.settings.request_timeout;
@@ -110,8 +110,9 @@ async fn find_blocker(subject: &Subject<'_>) -> Result<Option<StepError>, StepEr
         .map_err(unknown)?;
     let pending = pending_markers(cluster, timeout).await.map_err(unknown)?;
 
-    // A transaction can end between both requests. It is hanging only if its records are undecided
-    // before and after the coordinators respond.
+    // A transaction can end between the request to the leaders and that to the transaction
+    // coordinators. It is hanging only if the leaders show it as open both before and after the
+    // coordinators respond, so ask them again.
     let mut undecided = Vec::new();
     if !undecided_before.is_empty() {
         undecided = undecided_records(cluster, &names, timeout)

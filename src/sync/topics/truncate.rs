@@ -1,18 +1,19 @@
 //! Implements `on_divergence = "truncate"`: removes the tail of each destination log that the
-//! source does not have (its *surplus*). Kafka has no API for that, so `truemirror_takeover`
-//! briefly acts as a broker. `domain::failback::recreate` decides when.
+//! source does not have (its *surplus*). Kafka has no API for that, so truemirror briefly joins the
+//! cluster as a broker (a *takeover*). `domain::failback::recreate` decides when.
 //!
 //! # Why a truncation is safe
 //!
-//! - The topic is marked in the state topic, and every process that mirrors it has recorded that it
-//!   has stopped.
-//! - Each truncation offset comes from a comparison of both logs in the same pass. If a rescue is
-//!   configured, it has saved the records from that offset on.
-//! - No coordinator will write a transaction marker into the topic, and the planner has proved that
-//!   it is a standby.
+//! - The topic is marked for repair in the state topic, and every process that mirrors it has
+//!   recorded that it has stopped appending.
+//! - Each truncation offset comes from a comparison of both logs in the same pass. If so
+//!   configured, the records from that offset on were saved to a *rescue topic*.
+//! - No transaction coordinator will write a marker into the topic. The destination is proved to be
+//!   the topic's standby, so its clients use the other cluster.
 //! - `domain::gate` has allowed removing the records that exist only on the destination. The
 //!   brokers truncate a log only if it still has the end offset from that comparison.
-//! - The topic's record still has the mark. The takeover is given `may_truncate` to check that again.
+//! - The topic is still marked for repair. The takeover is given `may_truncate` to check that
+//!   again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,14 +43,16 @@ use super::transactions::ensure_no_marker_follows;
 /// truncation.
 const MAX_PASSES: usize = 8;
 
-/// If a rescue takes longer than this, both logs are compared again before the truncation.
+/// If saving the records takes longer than this, both logs are compared again before the
+/// truncation.
 const COMPARISON_VALID_FOR: Duration = Duration::from_secs(5);
 
 /// The reason shown for a truncated partition, until both logs are compared again.
 pub(super) const REMOVED: &str = "truemirror has removed the records that only the destination \
                                   topic had, and compares both logs again";
 
-/// Checks that truemirror may do every step after the removal of these records.
+/// Checks, before anything is removed, that truemirror will be allowed to complete the repair and
+/// to mirror again after removing the records in `extent`.
 pub(super) async fn check_later_steps(
     subject: &Subject<'_>,
     extent: Extent<'_>,
@@ -130,8 +133,8 @@ async fn check_truncations(
     Ok(())
 }
 
-/// Checks in the state topic that the truncation is still wanted. Only the mirror's coordinator
-/// gets a response, and only under its lease.
+/// Checks in the state topic that the truncation is still wanted. The read succeeds only while this
+/// process certainly coordinates the mirror, so it also proves that this process may truncate.
 fn may_truncate(
     context: &Context,
     topic: &Arc<str>,
@@ -157,9 +160,9 @@ fn may_truncate(
     })
 }
 
-/// Returns the partitions of an interrupted truncation to their brokers. Must be called before
-/// anything else happens to a marked topic, because after a pause, a stop or a policy change, no
-/// truncation would do it.
+/// Returns the partitions of an interrupted takeover to their real brokers. Must be called before
+/// anything else happens to a topic that is marked for repair. The next truncation would also do
+/// it, but none follows if mirroring is paused or stopped, or `on_divergence` is changed.
 pub(super) async fn give_partitions_back(
     context: &Context,
     topic: &Arc<str>,
@@ -190,9 +193,10 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
 
         let cuts = subject.cuts(&surpluses);
         if cuts.is_empty() {
-            // An earlier process has truncated the logs, and may have died while registered as a
-            // broker. A takeover without truncations registers the same broker ID, and then shuts
-            // down cleanly.
+            // Nothing is left to truncate in the first pass. So an earlier process has truncated
+            // the logs, and may have died while registered as a broker. A takeover without
+            // truncations removes that registration: it registers the same broker ID, and then
+            // shuts down cleanly.
             if pass == 0
                 && let Err(failure) = takeover.cut(&[], ALWAYS_PERMITTED).await
             {
@@ -214,9 +218,11 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         let own = rescue_starts_of(&surpluses);
         let admitted = admit(context, subject, &own).await;
         if matches!(admitted, Err(RepairError::Fatal(_))) {
-            // While a repair waits, the source may compact records that were just mirrored, which
-            // then look like the destination's own. A partition in which mirroring can continue
-            // keeps all of its records, as it would if the gate stopped the whole repair.
+            // The removal is not approved, but some of the surplus may be only apparent. While a
+            // repair waits, the source may compact records that were just mirrored, which then seem
+            // to exist only on the destination. So try again without the partitions in which
+            // mirroring can continue. They keep all of their records, as they would if the whole
+            // repair were rejected.
             partitions = Box::pin(subject.unequal_partitions(partitions)).await;
             if partitions.len() < surpluses.len() {
                 continue;
@@ -250,8 +256,8 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         let standby = prove_standby(context, topic).await?;
         may_truncate(context, topic, topic_id, standby, clearance).await?;
 
-        // The end offsets are recorded before the truncation, so that groups are rewound even after
-        // a crash.
+        // The new end offsets are recorded before the truncation, so that consumer groups are
+        // rewound to them even after a crash.
         let ends: OffsetsByPartition = cuts
             .iter()
             .map(|cut| (cut.partition.partition, cut.from))

@@ -1,11 +1,13 @@
-//! Reverses the direction of mirroring automatically in a pair. The two mirrors of a pair take
-//! *turns*: only the one whose source is a topic's active cluster mirrors that topic. After a
-//! switch or failover, `domain::failback::planner` says for each topic whether this mirror should
-//! claim the turn, keep mirroring, release the topic or wait.
+//! Reverses the direction of mirroring automatically in a *pair*, two mirrors in opposite
+//! directions. They take *turns*: only the one whose source is a topic's active cluster mirrors
+//! that topic. A mirror *claims* a turn by announcing it in the state topic, and starts if the
+//! other mirror still does not copy the topic. After a switch or failover,
+//! `domain::failback::planner` says for each topic whether this mirror should claim the turn, keep
+//! mirroring, stop mirroring or wait.
 //!
-//! This file carries out that plan in each round of the topic reconciler. It selects the topics to
-//! reconcile, records claims in the state topic, and warns about topics that neither direction
-//! mirrors.
+//! This file carries out that plan in each round of the topic reconciler, which begins by listing
+//! the topics of both clusters. It selects the topics to reconcile, records claims in the state
+//! topic, and warns about topics that neither direction mirrors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
@@ -39,20 +41,24 @@ pub(super) enum TurnDecision {
 pub(super) struct Turns {
     /// The planner's decision for each topic in the last round.
     planned: BTreeMap<Arc<str>, TopicPlan>,
-    /// The topics that the same plan omits, because they are no longer mirrored.
+    /// The topics that the last plan leaves out because they are no longer mirrored, for example
+    /// after their deletion on the source.
     unmirrored: BTreeMap<Arc<str>, Direction>,
     /// The topics whose turn this round will claim.
     due: Vec<Arc<str>>,
-    /// The topics that were waiting for a direction in the previous round.
+    /// The topics that neither direction mirrored in the previous round, each with the cause.
     waiting: BTreeMap<Arc<str>, WaitCause>,
     /// The waiting topics for which a warning has been logged.
     logged: BTreeSet<Arc<str>>,
+    /// The state of the link between both mirrors of the pair that was last logged.
     logged_link: Option<Link>,
+    /// True while an attempt to claim turns is running.
     is_taking: bool,
+    /// True while the write that `store` has started is running.
     is_storing: bool,
     /// True if the failure to claim turns has already been logged.
     has_failed: bool,
-    /// True if a round has completed since the plan last changed in a way that needs one.
+    /// True if a round has completed since `check` last asked for one.
     is_current: bool,
 }
 
@@ -64,7 +70,7 @@ impl Turns {
             .unwrap_or_default();
     }
 
-    /// Decides what to do with a topic that the source has listed. `at_destination` is its topic ID
+    /// Decides what to do with a topic from the source's metadata. `at_destination` is its topic ID
     /// on the destination, if it exists there.
     pub(super) fn admit(
         &mut self,
@@ -72,7 +78,9 @@ impl Turns {
         name: &Arc<str>,
         at_destination: Option<TopicId>,
     ) -> TurnDecision {
-        // A round includes a finished topic only until its stop is complete.
+        // No turns apply without a pair, or after `truemirror finish` has ended the topic's
+        // mirroring permanently. A round includes such a topic only until it has been made
+        // writable.
         if context.pairing.is_none() || context.states.model().is_finished(&context.mirror, name) {
             return TurnDecision::Reconcile;
         }
@@ -91,12 +99,14 @@ impl Turns {
             Act::Claim if !belongs_to_another_mirror(context, name, at_destination) => {
                 self.due.push(Arc::clone(name));
             }
-            // The reconciler rejects the topic, and reports the reason.
+            // The topic belongs to another mirror or to clients. Pass it on, so that the reconciler
+            // rejects it and reports the reason.
             Act::Claim if context.record(name).is_none() => return TurnDecision::Reconcile,
             Act::Claim | Act::Wait(_) => {}
         }
 
-        // The partitions of a stopped topic are still reported.
+        // This mirror does not copy the topic now. If it has stopped mirroring it, keep the topic,
+        // so that the states of its partitions are still reported.
         if planned.phase == MirrorPhase::Stopped && at_destination.is_some() {
             TurnDecision::Reconcile
         } else {
@@ -118,8 +128,8 @@ impl Turns {
             return;
         }
 
-        // Also pick up unconfirmed claims: a process or a command can exit after recording a claim,
-        // but before settling it.
+        // Also pick up the claims that are left in the state topic. A process or a command can exit
+        // after recording a claim, but before starting the turn or withdrawing the claim.
         topics.extend(context.pick(|topic| topic.claim).into_keys());
         topics.sort();
         topics.dedup();
@@ -160,9 +170,10 @@ impl Turns {
         false
     }
 
-    /// Carries out the parts of the plan that need no listing of the source. Returns true if a new
-    /// round is needed, because since the last one a state topic has assigned this mirror a topic,
-    /// or has ended a wait. That happens at most once per round that lists both clusters.
+    /// Called when a state topic has changed. Carries out the parts of the plan that need no
+    /// metadata of the source. Returns true if a new round is needed, because since the last one
+    /// the plan has given this mirror a topic, or a topic need not wait any longer. It returns true
+    /// at most once for each round that lists both clusters.
     pub(super) fn check(&mut self, context: &Context, plan: Plan, effects: &mut Effects) -> bool {
         let Some(pairing) = &context.pairing else {
             return false;
@@ -181,7 +192,8 @@ impl Turns {
         plan.topics.iter().any(|(name, now)| {
             let is_due = matches!(now.act, Act::Claim | Act::Copy);
             let Some(before) = self.planned.get(name) else {
-                // The reverse mirror may have stopped a topic that is newer than the listings.
+                // The last round did not know this topic. It may have been created since, and the
+                // reverse mirror may already have stopped mirroring it.
                 return is_due || now.phase_of_pair == MirrorPhase::Stopped;
             };
 
@@ -191,8 +203,9 @@ impl Turns {
         })
     }
 
-    /// Stops the topics whose config overrides were removed manually, or else records the switches
-    /// and failovers of the other site.
+    /// Stops mirroring the topics whose config overrides were removed manually, because clients may
+    /// be using them. If there are none, copies the other site's switch and failover commands into
+    /// this site's state topic.
     fn store(
         &mut self,
         context: &Context,
@@ -243,7 +256,8 @@ impl Turns {
     fn show_link(&mut self, context: &Context, pairing: &Pairing, effects: &mut Effects) {
         let mirror = &context.mirror;
         let link = pairing.link();
-        // The reverse mirror may start at any moment, and only a listing reveals its state topic.
+        // The source has no state topic yet. The reverse mirror may start and create it at any
+        // moment, and only a listing reveals that, so list again soon.
         if context.upstream.version().is_none() {
             effects.push(Effect::Retry);
         }
@@ -274,8 +288,8 @@ impl Turns {
         self.logged.retain(|name| waiting.contains_key(name));
 
         for (topic, reason) in &waiting {
-            // A topic that the reverse mirror has just created looks like this until its record is
-            // read, so warn only in the second round.
+            // A topic that the reverse mirror has just created also seems to be mirrored in neither
+            // direction, until its state record is read. So warn only in the second round.
             if self.waiting.get(topic) != Some(reason) {
                 effects.push(Effect::Retry);
             } else if context.coordinates()
@@ -293,7 +307,8 @@ impl Turns {
     }
 }
 
-/// True if another mirror into this destination has the topic, or has handed it over to clients.
+/// True if another mirror into this destination copies the topic, or has made it writable for
+/// clients.
 fn belongs_to_another_mirror(
     context: &Context,
     name: &Arc<str>,

@@ -1,7 +1,7 @@
 //! Detects topics that are no longer mirrored, because the source has deleted or recreated them, or
-//! the configuration no longer selects them. Each gets a note in the state topic, and its
-//! destination topic is kept. If all topics have vanished from the source, with no *survivor*, the
-//! source counts as *wiped* instead. `domain::topics::unmirrored` has the rules.
+//! the configuration no longer selects them. Each gets a *note*, a state record with the cause, and
+//! its destination topic is kept. If all recorded topics have vanished from the source, with no
+//! *survivor*, the source counts as *wiped* instead. `domain::topics::unmirrored` has the rules.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +30,9 @@ use super::selection::Selection;
 /// note is removed.
 const WIPED_SAMPLE: usize = 100;
 
-/// A listing of the source, with the recorded topics that it is known to lack. A listing alone also
-/// lacks the topics that truemirror may not describe.
+/// The source's metadata, with the recorded topics that the source has reported as unknown when
+/// asked by name (`absent`). A topic that is only missing from the metadata may still exist, if
+/// truemirror is not authorized to describe it.
 #[derive(Clone, Copy)]
 pub(super) struct SourceTopics<'s> {
     pub(super) listing: &'s Metadata,
@@ -48,26 +49,29 @@ impl SourceTopics<'_> {
     }
 }
 
-/// A topic whose standby is the destination.
+/// A topic whose clients use the source, so that the destination has only a standby copy.
 struct StandbyCopy {
-    /// `None` unless the records say which topic the destination has copied, and it still has that
-    /// copy.
+    /// The ids of the source topic and of its copy. `None` unless the state records say which topic
+    /// was copied, and the destination still has that copy.
     ids: Option<BySide<TopicId>>,
+    /// True if the configuration no longer selects the topic.
     is_deselected: bool,
 }
 
-/// The findings of the last round. A lagging broker can show an old state, so a note needs the same
-/// finding in two rounds.
+/// The findings from the last listing of both clusters. A lagging broker can show an old state, so
+/// a topic counts as deleted or recreated only when two listings in a row show it.
 #[derive(Debug, Default)]
 pub(super) struct UnmirroredTopics {
-    /// The topics that are due to get a note, or another one.
+    /// The topics that are due to get a note, or a note with a different cause.
     unnoted: BTreeMap<Arc<str>, UnmirroredCause>,
+    /// True if the source seems wiped, and the state topic does not say so yet.
     is_wipe_unnoted: bool,
 }
 
 impl UnmirroredTopics {
-    /// The topics that get no owner and no step. A recreated topic does not wait for its note,
-    /// because old brokers serve fetches by name.
+    /// Returns the topics that must be neither mirrored nor reconciled. A recreated topic is
+    /// included even before it has its note: old brokers serve fetches by topic name, and would
+    /// return the new topic's records.
     pub(super) fn set_aside(&self, context: &Context) -> BTreeSet<Arc<str>> {
         let mut topics = context.states.model().hidden_topics(&context.mirror);
         let recreated = self
@@ -78,18 +82,19 @@ impl UnmirroredTopics {
         topics
     }
 
-    /// True for a topic that must not fail, because it is about to get a note.
+    /// True for a topic that is about to get a note. The caller must not fail it for being missing
+    /// from the source.
     pub(super) fn awaits_note(&self, name: &str) -> bool {
         self.unnoted.contains_key(name)
     }
 
-    /// True until the state topic says that the source was wiped. A topic that started mirroring
-    /// before that would be mistaken for a survivor.
+    /// True if the source seems wiped, but the state topic does not say so yet. New topics must
+    /// wait until it does, or they would be recorded and mistaken for survivors.
     pub(super) const fn holds_back_new_topics(&self) -> bool {
         self.is_wipe_unnoted
     }
 
-    /// Handles the listings of a round.
+    /// Examines new metadata of both clusters, and starts writing the notes that must change.
     pub(super) fn review(
         &mut self,
         context: &Arc<Context>,
@@ -153,7 +158,8 @@ impl UnmirroredTopics {
         }
     }
 
-    /// Notes that the source has lost all topics, or ends that note.
+    /// Writes the note that the source was wiped, or removes it when it no longer applies. Returns
+    /// the evidence that the source was not wiped.
     fn review_wipe(
         &mut self,
         round: &Round<'_>,
@@ -204,7 +210,7 @@ impl UnmirroredTopics {
     }
 }
 
-/// The facts of one round.
+/// The inputs of one call of `review`.
 struct Round<'r> {
     context: &'r Arc<Context>,
     selection: &'r Selection,
@@ -215,7 +221,8 @@ struct Round<'r> {
 }
 
 impl Round<'_> {
-    /// The topics that have a note or may need one; `None` for those that must not have one.
+    /// Returns the topics that have a note or may need one. The value is `None` for those that must
+    /// not have one.
     fn standby_copies(&self) -> BTreeMap<Arc<str>, Option<StandbyCopy>> {
         let context = self.context;
         let pairing = context.pairing.as_deref();
@@ -243,7 +250,8 @@ impl Round<'_> {
             let note = self.notes.get(name);
             let is_mirrored = record.is_some_and(|record| record.desired != DesiredState::Stopped);
 
-            // `endings` removes such a note together with the topic's records.
+            // The copy that was kept on the destination is gone too. Skip the topic: `endings`
+            // removes its note together with its other state records.
             let is_ending = note.is_some_and(|note| {
                 is_kept_copy_gone(note, self.destination.id_of(name), pairing.is_some())
             });
@@ -251,7 +259,8 @@ impl Round<'_> {
                 continue;
             }
 
-            // After a switch or a failover, the standby has the topic before it is mirrored.
+            // After a switch or failover, the destination is the topic's standby even before this
+            // mirror has begun to copy it. Such a topic can need a note too.
             let awaits_turn = || match plan.as_ref() {
                 _ if record.is_some_and(TopicValue::is_unfinished) => false,
                 Some(plan) if plan.link == Link::Unreadable => note.is_some(),
@@ -283,7 +292,9 @@ impl Round<'_> {
             .filter(|note| note.cause != UnmirroredCause::Deselected);
         let recorded = self.records.get(name).and_then(TopicValue::current_ids);
 
-        // An operator who starts a topic accepts whatever the source has under its name.
+        // Normally the ids that the reverse mirror has recorded are the last resort. They do not
+        // apply after an operator has started the topic, which accepts whatever the source has
+        // under that name.
         let is_chosen = || {
             context
                 .states

@@ -18,8 +18,8 @@ use super::early_rescue::rescue_early;
 use super::events::{Effect, Effects, Event};
 use super::table::TopicTable;
 
-/// How soon a pass notices that an operator has decided. A repair waits longer before its own
-/// rescue.
+/// How often a pass checks whether an operator has decided, so that it can end. An approved repair
+/// waits longer than this before it saves records itself, so the two do not overlap.
 const DECISION_POLL: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,8 @@ struct WaitingTopic {
     partitions: Vec<i32>,
 }
 
-/// One pass runs at a time, so that the topics cannot exceed the limit of their mirror together.
+/// Schedules the passes of one mirror. Only one pass runs at a time, so that its topics together
+/// cannot exceed the mirror's size limit for early rescues.
 #[derive(Debug)]
 pub(super) struct WaitingRepairs {
     refresh_interval: Duration,
@@ -48,8 +49,8 @@ impl WaitingRepairs {
         }
     }
 
-    /// Starts a pass when a partition begins to wait, and after each metadata refresh. Only the
-    /// mirror's coordinator may call this.
+    /// Starts a pass when a partition begins to wait for approval, and after each metadata refresh.
+    /// Only the process that coordinates the mirror may call this.
     pub(super) fn check(
         &mut self,
         context: &Arc<Context>,
@@ -100,7 +101,8 @@ impl WaitingRepairs {
     }
 }
 
-/// A rescue can be cancelled at any moment, because the rescue topic shows how far it got.
+/// Runs the early rescue of one topic, and cancels it as soon as the repair no longer waits. That
+/// is safe at any moment, because the topic that receives the records shows how far the rescue got.
 async fn rescue_until_decided(context: &Context, name: &Arc<str>, topic: &WaitingTopic) {
     let is_waiting = || {
         let mut states = topic

@@ -1,10 +1,11 @@
 //! The rules that decide whether two logs have diverged, and where. They do no I/O. One pass yields
-//! the verdict before mirroring, the offset at which a repair truncates, and the offset from which
-//! records are rescued, so these cannot disagree.
+//! three results, so that they cannot disagree: whether mirroring may continue, the offset at which
+//! a repair truncates the destination, and the offset from which it first saves the records.
 //!
 //! The difficulty is compaction, which can legitimately remove a record from either log. A *filler*
 //! is a control record that truemirror wrote for an offset without a source record. A *turn* is a
-//! period of mirroring in one direction, and a *stop* ends it.
+//! period of mirroring in one direction. A *stop* ends it in a switch or failover, and may write a
+//! control record to the log that was mirrored into.
 
 mod tests;
 
@@ -24,16 +25,18 @@ use super::zip::{DESTINATION, RecordsAtOffset, SOURCE, Zip, ZipEvent};
 /// The facts that a comparison needs, and that the logs themselves do not show.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rules {
+    /// The records that both logs share from earlier mirroring, and the newest turn.
     pub(super) common: CommonRecords,
     /// The topic is or was compacted below this offset, so each log can lack records there that the
     /// other still has.
     pub(super) compacted_below: i64,
     /// Both logs had the same records below this offset.
     pub(super) common_end: i64,
-    /// True during a stop, which reads uncommitted records at the source, and may have left
-    /// transactions out.
+    /// True during a stop. It reads uncommitted records at the source, and may not have copied the
+    /// records of open transactions.
     pub(super) is_stopping: bool,
-    /// The destination may have the fillers of a bulk fill, which count as no records.
+    /// True if the destination may have a second kind of filler, which is written in bulk: data
+    /// records without key or value. They count as no records.
     pub(super) has_bulk_fillers: bool,
 }
 
@@ -41,12 +44,13 @@ pub(super) struct Rules {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Finding {
     Equal,
-    /// A cleaner can have removed the record of one log.
+    /// Only one log has a record, and compaction can have removed it from the other.
     Cleaned,
-    /// The source may never have had the destination's record. A later equal record shows that it
-    /// had.
+    /// Only the destination has a record, and the source may never have had it. A later record that
+    /// is equal in both logs would show that it had.
     Suspect,
-    /// Like `Suspect`, but a later record of the same key is also enough for the verdict.
+    /// Like `Suspect`, but a later record of the same key also clears the suspicion, so that
+    /// mirroring may continue.
     SuspectKey,
     /// One log has the control record of its stop, and the other has a record.
     AtStop,
@@ -71,20 +75,23 @@ impl Rules {
         let offset = pair.offset;
         let lacking_side_was_stopped = common.from_destination == (lacking_side == Side::Source);
         let marker = batch.filter(|batch| batch.aborts.is_some());
-        // An owner that never compared the logs can have counted the control record of an earlier
-        // owner's stop as copied.
+        // If the reverse turn recorded no leader epoch, its count of copied offsets is unreliable.
+        // A process that never compared the logs can have counted the control record of another
+        // process's stop as copied.
         let is_unproved = common.from_destination && self.copied_epoch().is_none();
 
         match marker {
-            // No cleaner leaves an aborted batch or a client's control record in place of a record.
+            // Compaction never leaves an aborted batch or a client's control record in place of a
+            // record, so these are real differences.
             _ if batch.is_some_and(|batch| batch.is_aborted) => Finding::Different,
             Some(marker) if !is_of_truemirror(marker.producer_id) => Finding::Different,
             Some(_) if lacking_side_was_stopped && common.is_of_stop(offset) => Finding::AtStop,
             _ if lacking_side == Side::Destination => Finding::Cleaned,
             _ if common.is_after_reverse_stop(offset) => Finding::Suspect,
             Some(_) if is_unproved => Finding::Suspect,
-            // The filler can stand for an aborted record: a source that loses the marker of a
-            // copied transaction aborts it.
+            // The source has a filler where this mirror once read a record, so that record was not
+            // compacted away. The filler can stand for an aborted record: a source that loses the
+            // marker of a copied transaction aborts it.
             Some(filler) if self.has_replaced_record(filler) => Finding::Different,
             Some(_) if offset >= common.below => Finding::SuspectKey,
             _ => Finding::Cleaned,
@@ -98,13 +105,15 @@ impl Rules {
     }
 
     /// True if another mirror has written this filler into the source after the newest turn had
-    /// read its offset: the filler has a later epoch, or the turn has copied a record from there.
+    /// read its offset. Either of two facts shows that: the filler has a later leader epoch than
+    /// the last copied record, or the running turn has itself copied a record from that offset.
     fn has_replaced_record(self, filler: &VisibleBatch) -> bool {
         let common = self.common;
         let offset = filler.base_offset;
 
         let was_read = offset < common.below || common.is_of_stop(offset);
-        // The epoch of a turn in the other direction is an epoch of the other cluster.
+        // Only compare the epochs if the turn ran in this direction. Otherwise its epoch belongs to
+        // the other cluster.
         let has_later_epoch = !common.from_destination
             && self
                 .copied_epoch()
@@ -147,19 +156,21 @@ impl DivergingRecords {
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     /// The first offset at which the logs are not known to have the same origin. A repair truncates
-    /// here, and a rescue begins here.
+    /// here, after saving the records from here on.
     pub(super) truncate_at: Option<i64>,
-    /// The first control record of a stop in place of a record. Later records can be equal again,
-    /// so it can lie below the truncation offset.
+    /// The first offset at which one log has the control record of a stop and the other has a
+    /// record. Later records can be equal again, so it can lie below the truncation offset.
     pub(super) at_stop: Option<i64>,
-    /// The first record after the last equal one that the reverse mirror cannot have copied,
-    /// because the source has a control record there.
+    /// Set if the newest turn ran in the other direction. It is the first offset, after the last
+    /// equal record, at which the source has a control record, so that turn cannot have copied the
+    /// destination's record there.
     pub(super) uncopied: Option<i64>,
     /// Both logs have an equal record, so they have a common beginning.
     pub(super) is_proved: bool,
     /// The destination has a filler in place of a record of the source.
     pub(super) has_filled_record: bool,
-    /// The transactions that a stop has left out, and whose end was not read.
+    /// The transactions whose records a stop did not copy, and whose marker the comparison has not
+    /// reached.
     pub(super) left_out: Vec<Hidden>,
     pub(super) last_source_batch: Option<BatchEnd>,
 }
@@ -173,13 +184,14 @@ pub(super) struct BatchEnd {
 /// The state of one pass over both logs.
 #[derive(Debug)]
 pub(super) struct LogComparison {
-    /// Each equal record advances their `common_end`.
+    /// The rules. Each equal record advances their `common_end`.
     rules: Rules,
     /// The first difference that no later record can explain.
     difference: Option<DivergingRecords>,
     /// The first suspected difference after the last equal record.
     suspect: Option<DivergingRecords>,
-    /// Later offsets change neither the verdict nor the truncation offset.
+    /// True once a definite difference was found. Later offsets change neither that result nor the
+    /// truncation offset.
     is_over: bool,
     outcome: Outcome,
     /// The keys that a log lacks. Records after the compared range can still explain them.
@@ -202,7 +214,8 @@ impl LogComparison {
         self.is_over
     }
 
-    /// The verdict, if the logs end here.
+    /// Returns the records at which the logs have diverged, assuming that they end here. An
+    /// unresolved suspicion then counts as a difference.
     pub(super) fn mismatch(&self) -> Option<&DivergingRecords> {
         self.difference.as_ref().or(self.suspect.as_ref())
     }
@@ -242,7 +255,8 @@ impl LogComparison {
         let rules = self.rules;
         let offset = pair.offset;
 
-        // The filler of a bulk fill counts as no record, like a control record.
+        // A filler that was written in bulk is a data record, but counts as no record, like a
+        // control record.
         let copy = &mut pair.destination;
         let bulk_filler = copy
             .record
@@ -274,9 +288,10 @@ impl LogComparison {
         }
         outcome.has_filled_record |= is_filled;
 
-        // A cleaner leaves a hole, and never a filler. Unless this turn has written the filler, it
-        // can be the control record of a stop, or older than a replacement of the source's last
-        // records. So not even a tombstone counts as expired here.
+        // The destination has a filler where the source has a record, and compaction never leaves a
+        // filler. Unless this turn has written it, it can be the control record of a stop, or date
+        // from before the source's last records were replaced. So the destination must have a later
+        // record of that key, even if the source's record is a tombstone that could have expired.
         if is_filled
             && rules.common.running().is_none()
             && let Some(record) = source_record
@@ -320,8 +335,9 @@ impl LogComparison {
     /// An equal record shows that the logs have the same origin up to here, which resolves all
     /// suspicions.
     fn record_equal_pair(&mut self, pair: RecordsAtOffset<'_>) {
-        // truemirror joins batches, so the rest of one side's batch can be records that the other
-        // side has lost. Only the batch that ends first counts as common.
+        // truemirror merges batches when it mirrors them, so the rest of one side's batch can be
+        // records that the other side has lost. The logs count as equal only up to the end of the
+        // batch that ends first.
         let batches = pair.source.batch.into_iter().chain(pair.destination.batch);
         let end = batches.map(|batch| batch.end_offset).min();
         self.rules.common_end = self.rules.common_end.max(end.unwrap_or(pair.offset));
@@ -332,9 +348,9 @@ impl LogComparison {
         self.suspect = None;
     }
 
-    /// During a stop: true if the source's record belongs to a transaction that the copy has left
-    /// out, so that the destination has a control record or the hole of a takeover there. Notes the
-    /// transaction.
+    /// During a stop, returns true if the source's record belongs to a transaction that was not
+    /// copied, and adds that transaction to `left_out`. The destination then has a control record
+    /// at this offset, or nothing at all if truemirror skipped the offset while acting as a broker.
     fn note_left_out(&mut self, pair: RecordsAtOffset<'_>) -> bool {
         let is_hidden = |batch: &VisibleBatch| batch.transactional && batch.records.is_empty();
         let is_left_out = self.rules.is_stopping

@@ -1,6 +1,7 @@
 //! Tests the rules that decide where two logs diverge: individual cases, and properties over all
 //! pairs of small logs. A *filler* is a control record that truemirror wrote for an offset without
-//! a source record, and a *stop* ends mirroring with such a record.
+//! a source record. A *stop* ends mirroring in a switch or failover, and may write such a record
+//! too.
 
 #![cfg(test)]
 
@@ -128,7 +129,7 @@ fn missing_records_are_tolerated_only_in_the_compacted_offset_range() {
             );
         }
 
-        // `verify` has only the comparison of keys.
+        // `truemirror verify` uses only the `Comparer`, so that must give the same result alone.
         let mut keys = Comparer::compacted_below(compacted_below);
         let mismatch = keys.compare(whole[1].records.first(), None);
         assert_eq!(mismatch.is_some(), expected.is_some(), "{compacted_below}");
@@ -136,7 +137,7 @@ fn missing_records_are_tolerated_only_in_the_compacted_offset_range() {
 }
 
 #[test]
-fn a_filler_from_earlier_mirroring_is_not_mistaken_for_an_expired_tombstone() {
+fn a_placeholder_from_earlier_mirroring_is_not_mistaken_for_an_expired_tombstone() {
     let tombstone = [record(0, "a")];
     let stopped = compacted(round(Author::Itself, 1, Some(1)));
     let lacks_tombstone = |copy: &[VisibleBatch]| {
@@ -150,7 +151,7 @@ fn a_filler_from_earlier_mirroring_is_not_mistaken_for_an_expired_tombstone() {
 }
 
 #[test]
-fn keyless_fillers_are_ignored_only_during_a_bulk_fill() {
+fn keyless_placeholder_records_are_ignored_only_while_offset_holes_are_filled_in_bulk() {
     for (has_bulk_fillers, expected) in [(true, None), (false, Some(0))] {
         let mut filler = record(0, "a");
         filler.records[0].key = None;
@@ -168,7 +169,7 @@ fn keyless_fillers_are_ignored_only_during_a_bulk_fill() {
 }
 
 #[test]
-fn during_a_stop_only_transactional_records_may_be_missing_on_the_destination() {
+fn while_mirroring_stops_only_transactional_records_may_be_missing_on_the_destination() {
     for (transactional, expected) in [(true, None), (false, Some(0))] {
         let rules = Rules {
             is_stopping: true,
@@ -186,7 +187,7 @@ fn during_a_stop_only_transactional_records_may_be_missing_on_the_destination() 
 }
 
 #[test]
-fn compaction_does_not_explain_an_aborted_record_or_a_control_record() {
+fn compaction_does_not_explain_an_abort_or_control_record_in_place_of_a_source_record() {
     let at = |source| difference(CommonRecords::default(), &[source], &[record(0, "a")]);
     assert_eq!(at(emptied(0)), None);
     assert_eq!(at(aborted(0)), Some(0));
@@ -195,7 +196,7 @@ fn compaction_does_not_explain_an_aborted_record_or_a_control_record() {
 }
 
 #[test]
-fn a_later_equal_record_does_not_explain_an_abort_at_the_source() {
+fn an_abort_only_on_the_source_is_a_divergence_even_if_a_later_record_is_equal() {
     let destination = [record(0, "a"), record(1, "b"), record(2, "c")];
     let at = |source| {
         let source = [control(0, TRUEMIRROR), source, record(2, "c")];
@@ -208,7 +209,7 @@ fn a_later_equal_record_does_not_explain_an_abort_at_the_source() {
 }
 
 #[test]
-fn compaction_does_not_explain_an_abort_at_the_destination() {
+fn compaction_does_not_explain_an_abort_in_place_of_a_destination_record() {
     let at = |destination| difference(CommonRecords::default(), &[record(0, "a")], &[destination]);
     assert_eq!(at(emptied(0)), None);
     assert_eq!(at(control(0, TRUEMIRROR)), None);
@@ -217,7 +218,7 @@ fn compaction_does_not_explain_an_abort_at_the_destination() {
 }
 
 #[test]
-fn a_filler_in_place_of_the_latest_record_of_a_key_is_a_suspected_difference() {
+fn a_placeholder_instead_of_the_latest_record_of_a_key_is_a_suspected_divergence() {
     let is_suspect = |first, later_key| {
         let valued = |offset, key| {
             let mut batch = record(offset, key);
@@ -239,7 +240,7 @@ fn a_filler_in_place_of_the_latest_record_of_a_key_is_a_suspected_difference() {
 }
 
 #[test]
-fn a_filler_on_the_source_is_explained_by_a_later_equal_or_same_key_record() {
+fn a_source_placeholder_is_no_divergence_if_an_equal_or_same_key_record_follows() {
     let at = |source, key| {
         let source = [control(0, TRUEMIRROR), source];
         difference(
@@ -254,7 +255,7 @@ fn a_filler_on_the_source_is_explained_by_a_later_equal_or_same_key_record() {
 }
 
 #[test]
-fn a_source_filler_with_a_later_epoch_than_the_mirrored_records_is_a_divergence() {
+fn a_source_placeholder_with_a_later_epoch_than_the_mirrored_records_is_a_divergence() {
     let history = History {
         copied_end: 1,
         source_epoch: LeaderEpoch(3),
@@ -275,7 +276,7 @@ fn a_source_filler_with_a_later_epoch_than_the_mirrored_records_is_a_divergence(
 }
 
 #[test]
-fn a_later_equal_record_does_not_explain_a_filler_in_a_replaced_source() {
+fn a_placeholder_that_replaced_a_source_record_diverges_despite_a_later_equal_record() {
     let truncate_at = |common, epoch| {
         let filler = VisibleBatch {
             leader_epoch: LeaderEpoch(epoch),
@@ -289,7 +290,7 @@ fn a_later_equal_record_does_not_explain_a_filler_in_a_replaced_source() {
         assert_eq!(verdict(&compared), compared.outcome().truncate_at);
         compared.outcome().truncate_at
     };
-    // A difference at offset 0 lowers the end of the copy to 0.
+    // `copied_end` can be 0: once a difference at offset 0 is recorded, no offset counts as copied.
     for copied_end in [0, 2] {
         assert_eq!(
             truncate_at(round(Author::Itself, copied_end, None), 0),
@@ -306,7 +307,7 @@ fn a_later_equal_record_does_not_explain_a_filler_in_a_replaced_source() {
 }
 
 #[test]
-fn a_source_filler_is_a_divergence_if_the_reverse_mirror_recorded_no_epoch() {
+fn a_source_placeholder_is_a_divergence_if_the_reverse_mirror_recorded_no_leader_epoch() {
     let history = History {
         copied_end: 1,
         log_end: Some(2),
@@ -321,7 +322,7 @@ fn a_source_filler_is_a_divergence_if_the_reverse_mirror_recorded_no_epoch() {
 }
 
 #[test]
-fn failback_detects_divergence_at_a_stop_whose_control_record_was_compacted() {
+fn failback_detects_divergence_where_the_failover_control_record_was_compacted_away() {
     let history = History {
         copied_end: 1,
         log_end: Some(2),
@@ -344,7 +345,7 @@ fn compaction_does_not_explain_missing_records_after_a_recorded_divergence() {
     let destination = [record(0, "a"), record(1, "b"), record(2, "c")];
 
     assert_eq!(difference(differed_from_one, &[], &destination), Some(1));
-    // An equal record shows that the stop has copied the offsets before it.
+    // An equal record shows that the offsets before it were copied after all, during the stop.
     assert_eq!(
         difference(differed_from_one, &[record(2, "c")], &destination),
         None
@@ -368,7 +369,7 @@ fn a_tombstone_counts_as_missing_if_the_destination_has_a_control_record_there()
 }
 
 #[test]
-fn control_records_are_attributed_to_a_stop_only_in_the_log_that_was_stopped() {
+fn a_control_record_marks_the_end_of_mirroring_only_in_the_log_that_was_mirrored_into() {
     for author in [Author::Itself, Author::Reverse] {
         let is_at_stop = |stopped, other| {
             let (source, destination) = if author == Author::Reverse {
@@ -393,7 +394,7 @@ fn control_records_are_attributed_to_a_stop_only_in_the_log_that_was_stopped() {
 }
 
 #[test]
-fn a_record_counts_as_never_mirrored_if_the_reverse_mirror_wrote_a_filler_for_it() {
+fn a_record_counts_as_never_mirrored_if_the_reverse_mirror_wrote_a_placeholder_for_it() {
     let uncopied = |author, source| {
         compare(
             compacted(round(author, 2, Some(4))),
@@ -405,12 +406,13 @@ fn a_record_counts_as_never_mirrored_if_the_reverse_mirror_wrote_a_filler_for_it
     };
     assert_eq!(uncopied(Author::Reverse, control(1, TRUEMIRROR)), Some(1));
     assert_eq!(uncopied(Author::Reverse, emptied(1)), None);
-    // The source may have received a filler from another mirror, in place of a compacted record.
+    // In this direction, a filler on the source proves nothing. Another mirror may have written it
+    // in place of a compacted record.
     assert_eq!(uncopied(Author::Itself, control(1, TRUEMIRROR)), None);
 }
 
 #[test]
-fn a_commit_marker_contradicts_only_the_record_at_its_offset() {
+fn a_commit_marker_on_the_source_conflicts_only_with_a_record_at_the_same_offset() {
     let source = [VisibleBatch {
         aborts: Some(false),
         ..emptied(6)
@@ -421,8 +423,8 @@ fn a_commit_marker_contradicts_only_the_record_at_its_offset() {
 
 const OFFSETS: i64 = 3;
 
-/// All logs with a hole, one of two records, an aborted record, a client's marker or a filler at
-/// each offset. Also each log with one batch for all of its records, if it has nothing else.
+/// Returns all logs that have, at each offset, nothing, one of two records, an aborted record, a
+/// client's marker or a filler. A log that has only records is also included as a single batch.
 fn small_logs() -> Vec<Vec<VisibleBatch>> {
     let mut logs = vec![Vec::new()];
     for at in 0..OFFSETS {
@@ -480,7 +482,7 @@ fn below(log: &[VisibleBatch], end: i64) -> Vec<VisibleBatch> {
 }
 
 #[test]
-fn uncompacted_logs_are_truncated_at_the_first_difference_and_all_records_rescued() {
+fn uncompacted_logs_are_truncated_at_the_first_difference_and_differing_records_saved() {
     for_all_pairs(|source, destination| {
         let different: Vec<_> = (0..OFFSETS)
             .filter(|at| consumed(source, *at) != consumed(destination, *at))
@@ -523,7 +525,8 @@ fn diverged_compacted_logs_always_agree_after_truncation() {
                 ..
             } = *compared.outcome();
             let truncate_at = truncate_at.unwrap_or(OFFSETS);
-            // In this case the whole log is removed.
+            // If the control record of a stop lies below the truncation offset, a repair removes
+            // the whole log.
             let truncate_at = if at_stop.is_some_and(|at| at < truncate_at) {
                 0
             } else {

@@ -19,39 +19,45 @@ use crate::topics::describe::count;
 use crate::topics::events::{Effects, StepResult, TopicWork};
 
 pub(in crate::topics) enum TopicEvent<'e> {
-    /// The source has listed the topic. `history` is that of both logs.
+    /// The source's metadata contains the topic, as `original`. `history` says, for each partition,
+    /// which records both logs share from earlier mirroring.
     SourceListed {
         original: &'e TopicMetadata,
         history: Vec<CommonRecords>,
     },
-    /// Follows `SourceListed` if no step of the topic is queued or running. `claims` says whether
-    /// this mirror may take the topic.
+    /// Follows `SourceListed` if no step of the topic is queued or running. `copy` is the
+    /// destination topic, if it exists. `claims` says which other mirrors use the topic name, and
+    /// so whether this one may mirror it.
     BothListed {
         original: &'e TopicMetadata,
         copy: Option<&'e TopicMetadata>,
         claims: TopicClaims,
     },
-    /// A listing of the source does not have the topic.
+    /// The source's metadata does not contain the topic.
     SourceMissed,
-    /// The destination has listed its topics. `source` is `None` if that cluster has not.
+    /// The destination's metadata was fetched. `source` is `None` if the source's is not available.
     DestinationListed {
         source: Option<&'e Metadata>,
         destination: &'e Metadata,
     },
-    /// The source is another cluster.
+    /// The source is a different cluster than before, or the prefix for topic names has changed.
     SourceReplaced(&'e Reason),
 
     /// The state topic has changed, so an operator may have recovered the topic.
     StatesChanged,
+    /// The topic's current state record.
     RecordRead(&'e TopicValue),
-    /// For the mirror's coordinator: the partitions that differ from their source.
+    /// The partitions that differ from their source. `is_recreating` is true if a repair has begun.
+    /// Sent only in the process that coordinates the mirror.
     DivergencesRead {
         is_recreating: bool,
         diverged: Vec<&'e PartitionValue>,
     },
-    /// For the mirror's coordinator: all partitions of a topic that awaits its first comparison.
+    /// The states of all partitions, for a topic whose logs have not been compared yet. Sent only
+    /// in the process that coordinates the mirror.
     PartitionsRead(Vec<&'e PartitionValue>),
-    /// For the mirror's coordinator: the record of a stop.
+    /// The state record says that mirroring is stopped, and that the topic must still be handed
+    /// over to clients. Sent only in the process that coordinates the mirror.
     StopRead {
         record: &'e TopicValue,
         are_topics_known: bool,
@@ -63,21 +69,23 @@ pub(in crate::topics) enum TopicEvent<'e> {
     },
     StepStarted(&'e TopicWork),
     StepEnded(StepResult),
-    /// Another mirror that wants the held topic has had the time to record it.
+    /// The pause after the topic's first hold has ended. If another mirror started on the same
+    /// topic at the same time, its state record is visible by now.
     ClaimPauseEnded(Hold),
 }
 
-/// The step that the table of topics must take at once after an event.
+/// What the caller must do at once after an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::topics) enum FollowUp {
     None,
+    /// Publish the topics to the data path again.
     Publish,
-    /// The topic starts over as a new one.
+    /// Remove the topic from the table of topics, so that it starts over as a new one.
     Forget,
 }
 
 impl Topic {
-    /// No other function outside of this folder changes a topic.
+    /// Applies an event. No other function that is visible outside of this folder changes a topic.
     pub(in crate::topics) fn on(
         &mut self,
         event: TopicEvent<'_>,

@@ -2,6 +2,8 @@
 //! the source topic (the *original*) or the destination topic (the *copy*) was deleted or
 //! recreated. Otherwise it chooses the next step: create the copy, add partitions, or *hold* it,
 //! which means applying the config overrides for mirroring. Steps are only queued here.
+//!
+//! A topic is *stopped* when a switch or failover has ended its mirroring.
 
 use std::sync::Arc;
 
@@ -27,18 +29,21 @@ use crate::topics::context::Context;
 use crate::topics::describe::{count, is_led};
 use crate::topics::events::{Effect, Effects, Event, Ready, TopicWork};
 
-/// Whether the listed topics are the mirrored topics.
+/// Whether the topics in the clusters' metadata are still the ones that were being mirrored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ListedIdentity {
     Same,
-    /// The topic has failed, or waits for a later round.
+    /// The topic has failed, or must wait for the next metadata.
     Other,
-    /// An operator has recovered the topic, and the destination has lost or replaced it.
+    /// The destination has lost or replaced the topic, and an operator has already run
+    /// `truemirror recover` on it.
     Recovered,
 }
 
 impl Topic {
-    /// Stores the source's topic and the history of both logs. A running step keeps its history.
+    /// Called when the source's metadata contains the topic. Stores its id and partition count, and
+    /// the `history`: the records that both logs share from earlier mirroring. The history is not
+    /// replaced while a step is queued or running.
     pub(super) fn on_listed(
         &mut self,
         context: &Context,
@@ -49,7 +54,8 @@ impl Topic {
         if !self.is_ready() {
             self.entry.partitions = count(original);
         }
-        // A command can record a topic without its id.
+        // The id can still be unknown, because an operator's command can create the topic's state
+        // record without it.
         if self.entry.source_topic_id.is_zero() {
             self.entry.source_topic_id = original.topic_id;
         }
@@ -74,8 +80,8 @@ impl Topic {
         copy: Option<&TopicMetadata>,
         effects: &mut Effects,
     ) -> ListedIdentity {
-        // The mirror's coordinator may have accepted a new source topic, and begun to copy it,
-        // before this process lists it.
+        // The process that coordinates the mirror may have accepted a new source topic, and begun
+        // to copy it, before this process sees it in the metadata.
         let recorded = context.record(&self.name);
         if !self.has_permanent_failure()
             && recorded.is_some_and(|record| record.source_topic_id == original.topic_id)
@@ -84,8 +90,9 @@ impl Topic {
         }
 
         if context.is_recreating(&self.name) {
-            // No other step may create the topic, add partitions or change its configs. While the
-            // old topic exists, its partitions still need owners, which confirm that they have
+            // A repair is in progress, so no other step may create the topic, add partitions or
+            // change its configs. But while the old topic exists, its partitions must still be
+            // assigned to processes, because the repair waits for those to confirm that they have
             // stopped appending.
             if let Some(copy) = copy
                 && !self.is_ready()
@@ -100,8 +107,9 @@ impl Topic {
             && !known.is_zero()
             && (original.topic_id == known || self.is_untouched(context))
         {
-            // Either the topic was temporarily hidden by an ACL, or this process accepts the new
-            // topic, as one that missed the deletion would.
+            // The topic had seemed deleted on the source, and is back. Either an ACL had hidden it
+            // temporarily, or it is a new topic and nothing was mirrored since the last stop. A
+            // process that missed the deletion would accept that new topic, so this one does too.
             self.deleted = false;
             self.phase.apply(Change::CopyGivenUp);
             self.hold_wanted = false;
@@ -131,9 +139,9 @@ impl Topic {
         self.identify_destination(context, copy, effects)
     }
 
-    /// Records a permanent failure that no owner has recorded since the last round. A process that
-    /// starts after the deletion of a copy takes none of its partitions, and `recover` needs a
-    /// FAILED partition.
+    /// Writes a permanent failure to the states of all partitions, if no process that mirrors them
+    /// has done so since the last listing. A process that starts after the copy was deleted takes
+    /// none of its partitions, so none would become FAILED, which `truemirror recover` requires.
     fn record_failure(&self, context: &Context) -> Option<Effect> {
         let TopicGate::Failed { reason, .. } = &self.entry.gate else {
             return None;
@@ -198,7 +206,8 @@ impl Topic {
                 self.last_copy = CopySighting::Missing;
                 effects.push(Effect::Retry);
             }
-            // The mirror's coordinator may have recreated the topic, or a lagging broker shows an
+            // The id differs for the first time, so wait for another listing. The process that
+            // coordinates the mirror may have recreated the topic, or a lagging broker shows an
             // earlier one.
             TopicIdentity::Recreated { .. } if self.last_copy != CopySighting::Replaced => {
                 self.last_copy = CopySighting::Replaced;
@@ -208,8 +217,9 @@ impl Topic {
             _ if self.states(context).any(|value| is_recovered(&value)) => {
                 return ListedIdentity::Recovered;
             }
-            // The mirror's coordinator has recreated the topic, and this process has missed the
-            // mark.
+            // The state record already has the new id. So the process that coordinates the mirror
+            // has recreated the topic, and this process did not see the repair while it was in
+            // progress.
             TopicIdentity::Recreated { found, .. } if recorded == Some(found) => {
                 self.on_renewed(context, found, effects);
             }
@@ -233,12 +243,13 @@ impl Topic {
         ListedIdentity::Other
     }
 
-    /// True if nothing was compared or copied since the whole topic was stopped. A new source topic
-    /// is accepted then, and both logs are compared like any others. An operator's `start` can come
-    /// before the first listing that shows the new topic.
+    /// True if nothing was compared or copied since the whole topic was stopped. A source topic
+    /// with a new id is accepted then, and both logs are compared as usual. This also holds just
+    /// after `truemirror start`, because that command can come before the first listing that shows
+    /// the new topic.
     fn is_untouched(&self, context: &Context) -> bool {
-        // The record of a stopped topic changes when its overrides are next applied, and nothing is
-        // mirrored before that.
+        // The state record of a stopped topic changes when its config overrides are next applied,
+        // and nothing is mirrored before that. So if it is unchanged, nothing was mirrored.
         let is_unheld = context.record(&self.name).is_some_and(|record| {
             record.restored_configs.is_empty()
                 && (record.last_round_made || record.source_topic_id.is_zero())
@@ -268,8 +279,8 @@ impl Topic {
             self.follow_added(context);
         }
 
-        // A stopped topic only has to be restored. No other mirror can forbid that, and the topic
-        // may be mirrored in the other direction already.
+        // A stopped topic only needs its configs restored. No other mirror can forbid that, and the
+        // topic may be mirrored in the other direction already.
         if self.is_ready()
             && context
                 .record(name)
@@ -278,8 +289,9 @@ impl Topic {
             return;
         }
 
-        // Mirroring a stopped topic back is not a loop. A start lists the topic again before it
-        // compares the logs.
+        // It is not a replication loop if another mirror copies a stopped topic back. If this
+        // mirror is started on the topic again, it fetches the metadata before it compares the
+        // logs, and a loop is detected then.
         if self.seen.stop && self.is_ready() {
             claims.reverse_mirror = None;
         }
@@ -295,7 +307,8 @@ impl Topic {
         self.choose_step(context, desired, partitions, copy, effects);
     }
 
-    /// Queues the step that gives the copy the source's number of `partitions`, or its hold.
+    /// Queues the step that gives the copy the source's number of `partitions`. If it has them
+    /// already, queues a hold if one is due.
     fn choose_step(
         &mut self,
         context: &Context,
@@ -312,12 +325,14 @@ impl Topic {
                 self.block_temporarily(context, &Reason::new(Code::TooManyPartitions, reason))
             }
             (TopicAction::Nothing, led) if self.is_ready() => {
-                // The mirror's coordinator or an operator may have added partitions.
+                // The process that coordinates the mirror, or an operator, may have added
+                // partitions.
                 if led.is_some() {
                     self.entry.partitions = partitions;
                 }
-                // A created topic has the held configs at once, so its hold can have ended while no
-                // process coordinated the mirror.
+                // A held topic may need another hold, only to update its state record. truemirror
+                // creates a topic with the overrides already set, so its first hold can have
+                // completed while no process coordinated the mirror and could record it.
                 let is_due = if self.is_held() {
                     context.must_note_hold(&self.name) || self.must_record_ids(context)
                 } else {
@@ -338,7 +353,8 @@ impl Topic {
                     self.on_prepared(ready(copy, count(copy)), effects);
                 }
             }
-            // The mirror's coordinator does this step. A later round sees the result.
+            // Only the process that coordinates the mirror creates topics and partitions. A later
+            // listing shows the result here.
             (TopicAction::Create | TopicAction::Grow { .. }, _) if !context.coordinates() => {
                 effects.push(Effect::Retry)
             }
@@ -346,8 +362,9 @@ impl Topic {
         }
     }
 
-    /// True if an upgrade has given a held topic its first id. The next hold records it, which the
-    /// failback and a repair need.
+    /// True if a held topic has an id that its state record lacks, because a cluster was upgraded
+    /// to a Kafka version with topic ids. The next hold records the id, which a failback and a
+    /// repair need.
     fn must_record_ids(&self, context: &Context) -> bool {
         let lacks_id = |record: TopicValue| {
             record.is_held()
@@ -359,8 +376,9 @@ impl Topic {
         context.coordinates() && context.record(&self.name).is_some_and(lacks_id)
     }
 
-    /// Adopts the partitions that a stop has added, if this process missed the wait. It may become
-    /// their owner.
+    /// Raises the partition count to include the partitions that were added during the stop. A stop
+    /// waits for partitions that the source has just added, and this process may have missed that
+    /// wait. It can still be assigned those partitions.
     fn follow_added(&mut self, context: &Context) {
         let partitions = &mut self.entry.partitions;
         while let Some(value) = context.partition(&self.name, *partitions)
@@ -371,12 +389,13 @@ impl Topic {
         }
     }
 
-    /// Handles a listing of the source that lacks the topic, if that is no ordinary deletion: the
-    /// source may have been wiped, or may hide the topic.
+    /// Handles source metadata that lacks the topic, if that was not recognised as an ordinary
+    /// deletion. The source may have lost all of its topics, or an ACL may hide this one.
     pub(super) fn on_missed(&mut self, context: &Context, effects: &mut Effects) {
-        // A stopped topic must not fail here: the mirror in the other direction may delete it at
-        // the source for a moment, to recreate it. A process that starts meanwhile never makes the
-        // topic ready, so a finished record counts too.
+        // A stopped topic must not fail here: the mirror in the other direction may delete it on
+        // our source for a moment, to recreate it. In a process that starts during that moment, the
+        // topic never becomes ready. So it is also enough if the state record shows a completed
+        // stop.
         let is_finished = context
             .record(&self.name)
             .is_some_and(|record| !record.is_unfinished());
@@ -411,8 +430,9 @@ impl Topic {
         }
     }
 
-    /// Prepares the topic as the `destination` has it. With a listing of the `source`, does so only
-    /// if the topic does not need the source.
+    /// Makes the topic ready, with the id and the partitions that the `destination` has. If there
+    /// is metadata of the `source`, does so only for a topic that can proceed without its source
+    /// topic.
     pub(super) fn adopt_from_destination(
         &mut self,
         context: &Context,
@@ -437,9 +457,9 @@ impl Topic {
         }
     }
 
-    /// Adopts the partitions that another process has added to the copy, if no listing of the
-    /// source will report them. A partition gets an owner only if the group leader knows it, and a
-    /// stop waits for every partition.
+    /// Raises the partition count if another process has added partitions to the copy, and no
+    /// metadata of the source will report them. A partition is assigned to a process only if the
+    /// process that computes the assignment knows it, and a stop waits for every partition.
     fn follow_widened(&mut self, context: &Context, has_source: bool, copy: &TopicMetadata) {
         let is_ours = |record: TopicValue| {
             let is_stopping = record.is_to_be_given_back() && !record.last_round_made;
@@ -453,14 +473,16 @@ impl Topic {
         }
     }
 
-    /// False for a topic that this process has only listed. A topic of its name at the destination
-    /// then belongs to the clients there.
+    /// True if the state topic has a record of the topic or of its first partition. Otherwise this
+    /// process has only seen the topic on the source, and a destination topic of that name belongs
+    /// to the destination's clients.
     pub(in crate::topics) fn is_begun(&self, context: &Context) -> bool {
         context.record(&self.name).is_some() || context.partition(&self.name, 0).is_some()
     }
 
-    /// Either the source has deleted or replaced its topic, and the topic will fail. Or the topic
-    /// is stopped, and only has to be restored.
+    /// True if the topic can proceed without its source topic. Either the source has deleted or
+    /// replaced that, and the topic will fail. Or the topic is stopped, and only needs its configs
+    /// restored.
     fn needs_no_source(&self, context: &Context, source: &Metadata) -> bool {
         let entry = &self.entry;
         let listed = source.topics.get(&self.name).map(|listed| listed.topic_id);

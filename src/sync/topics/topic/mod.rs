@@ -2,10 +2,10 @@
 //! records may be mirrored: only once the topic is *held*, which means that its config overrides
 //! are in place, and not while it has failed.
 //!
-//! Only [`Topic::on`] changes the state: through `listing` after both clusters were listed,
-//! `records` after a change in the state topic, and `results` after a step such as creating the
-//! topic. This file has the transitions that they share. It only queues steps, and sends no
-//! requests.
+//! Only [`Topic::on`] changes the state: through `listing` after the metadata of both clusters was
+//! fetched, `records` after a change in the state topic, and `results` after a *step*, which is
+//! asynchronous work such as creating the topic. This file has the transitions that they share. It
+//! only queues steps, and sends no requests.
 
 mod event;
 mod listing;
@@ -34,7 +34,7 @@ use super::events::{Effect, Effects, Event, Ready, TopicWork};
 enum Failure {
     /// Until an operator recovers it, or a source topic that seemed deleted is accepted again.
     Permanent,
-    /// Until a later round finds the cause gone.
+    /// Until a later listing of both clusters shows that the cause is gone.
     Temporary,
 }
 
@@ -42,6 +42,7 @@ enum Failure {
 #[derive(Debug)]
 pub(super) struct Topic {
     name: Arc<str>,
+    /// What is published to the data path, including the gate.
     entry: TopicEntry,
     phase: TopicPhase,
     seen: SeenRecords,
@@ -50,13 +51,13 @@ pub(super) struct Topic {
     /// True while the mirror is starting on this topic, when another mirror may want it at the same
     /// time.
     new_claim: bool,
-    /// Listings of the source in a row that lacked the topic.
+    /// How many listings of the source in a row have lacked the topic.
     missed_at_source: u32,
     /// The topic has failed because the source's listings do not have it any more.
     deleted: bool,
     last_copy: CopySighting,
-    /// State epoch of the record by which the topic was last restored. The same record must not
-    /// restore it again.
+    /// The epoch of the state record for which the topic's configs were last restored. The same
+    /// state record must not cause a second restore.
     restored_by: Option<i32>,
     /// The last reason that was logged.
     logged: Option<String>,
@@ -88,8 +89,8 @@ impl Topic {
         }
     }
 
-    /// A topic that the state topic lists. `failed` is its partition count if all of its partitions
-    /// have failed permanently, otherwise 0.
+    /// Builds a topic from its state record. `failed` is its partition count if all of its
+    /// partitions have failed permanently, otherwise 0.
     pub(super) fn recorded(name: &Arc<str>, record: &TopicValue, failed: i32) -> Self {
         let mut topic = Self::new(name);
         topic.entry.partitions = failed;
@@ -115,7 +116,8 @@ impl Topic {
         matches!(self.phase, TopicPhase::Preparing | TopicPhase::Working)
     }
 
-    /// True until an owner has compared both logs, or the data path has requested the hold.
+    /// True while nothing has called for the config overrides yet. That happens when the logs of
+    /// one partition have been compared, or when the data path requests them.
     pub(super) fn awaits_comparison(&self) -> bool {
         !self.hold_wanted && !self.is_held()
     }
@@ -142,14 +144,15 @@ impl Topic {
             .map(|index| context.partition(&self.name, index).unwrap_or_default())
     }
 
-    /// True if the owner of each partition has compared both logs and is mirroring. A resumed
-    /// partition is MIRRORING before its comparison, so it proves nothing.
+    /// True if both logs of every partition are known to be equal. A partition becomes MIRRORING
+    /// after a successful comparison. But one that is resumed after a pause is MIRRORING before its
+    /// comparison, so it does not count.
     pub(super) fn is_found_equal(&self, context: &Context) -> bool {
         self.is_found_equal_in(context, |_| true)
     }
 
-    /// Like [`Self::is_found_equal`], but a partition without the need for a proof may be a resumed
-    /// one.
+    /// Like [`Self::is_found_equal`], but a resumed partition counts as equal if `needs_proof`
+    /// returns false for it.
     pub(super) fn is_found_equal_in(
         &self,
         context: &Context,
@@ -206,8 +209,9 @@ impl Topic {
         }
     }
 
-    /// Rejects a topic that belongs to others. If another mirror copies it, this mirror's record is
-    /// removed too. With that record, this mirror would stop or restore the other's topic.
+    /// Rejects a topic that belongs to another mirror or to clients. If another mirror copies it,
+    /// this mirror's state record of it is removed too. Otherwise this mirror could later act on
+    /// that state record, and make the other mirror's topic writable or restore its configs.
     fn refuse(&mut self, context: &Arc<Context>, blocker: &TopicBlocker, effects: &mut Effects) {
         let has_rival = matches!(blocker, TopicBlocker::CopiedBy(_));
         if has_rival && context.record(&self.name).is_some() && context.coordinates() {
@@ -243,8 +247,9 @@ impl Topic {
         self.close_gate(context, &reason, failure);
     }
 
-    /// Like `fail`, but logs nothing for a topic that is to be stopped: it does not need its source
-    /// any more, and may be mirrored in the other direction already.
+    /// Like `fail`, but logs nothing if mirroring of the topic is being stopped by a switch or
+    /// failover. It does not need its source any more, and may be mirrored in the other direction
+    /// already.
     fn fail_if_wanted(&mut self, context: &Context, reason: &Reason, failure: Failure) {
         let reason = reason.clone().with_command(&context.mirror, &self.name);
         if context.desired(&self.name) != DesiredState::Stopped {

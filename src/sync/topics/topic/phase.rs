@@ -22,7 +22,7 @@ pub(super) enum Change {
     StepQueued,
     StepEnded,
     CopyAccepted,
-    /// Both logs must be compared again before mirroring continues.
+    /// The copy is no longer usable. Both logs must be compared again before mirroring continues.
     CopyGivenUp,
 }
 
@@ -46,25 +46,28 @@ impl TopicPhase {
     }
 }
 
-/// The copy in the last listing of the destination. A lagging broker can show an old state, so only
-/// two listings in a row prove a change.
+/// What the destination's last metadata showed of the copy. A lagging broker can show an old state,
+/// so a change counts only when two listings in a row show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopySighting {
     Same,
     Missing,
+    /// The destination had a topic of this name, but with a different id.
     Replaced,
 }
 
-/// The facts of the state topic at earlier checks. Only a change of such a fact is an event, and
-/// each of them can change in any phase.
+/// What the state topic said about the topic when it was last read. The topic reacts only when one
+/// of these facts changes. They are separate from the phase, because each can change in any phase.
 #[derive(Debug, Default)]
 pub(super) struct SeenRecords {
-    /// The record had config overrides.
+    /// The state record said that the topic has its config overrides for mirroring.
     pub(super) hold: bool,
-    /// The mirror's coordinator was recreating the topic.
+    /// The state record said that a repair was recreating the topic.
     pub(super) recreation: bool,
-    /// The topic was stopped, and was not listed since its start.
+    /// Mirroring of the topic was stopped. This stays true until it is started again and the
+    /// source's metadata has been fetched since.
     pub(super) stop: bool,
-    /// A partition was FAILED after the topic had failed permanently.
+    /// The state topic showed a FAILED partition after the topic had failed permanently. If none is
+    /// FAILED later, an operator has recovered the topic.
     pub(super) failure: bool,
 }

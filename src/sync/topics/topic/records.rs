@@ -1,7 +1,8 @@
-//! Updates a mirrored topic's state from its records in the state topic, which show that it was
-//! started, recovered, recreated, compared or stopped, possibly by another process. It then queues
-//! the step that follows: a repair, a *hold* (applying the config overrides for mirroring), or
-//! restoring the configs. It writes no records.
+//! Updates a mirrored topic's state from the state topic. That shows, for example, that another
+//! process has compared or recreated the topic, that an operator has started or recovered it, or
+//! that it was *stopped*: a switch or failover has ended its mirroring. This file then queues the
+//! step that follows: a repair, a *hold* (applying the config overrides for mirroring), or
+//! restoring the configs. It writes no state records.
 
 use truemirror_domain::failback::recreate::{OnDivergence, Repair, divergence};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -22,7 +23,8 @@ impl Topic {
             return false;
         }
 
-        // This process had only listed the deleted topic, so there is no copy to protect.
+        // The topic was deleted on the source before anything was recorded or mirrored, so there is
+        // no destination topic to protect.
         if !self.is_begun(context) {
             return true;
         }
@@ -36,14 +38,16 @@ impl Topic {
             return false;
         }
 
-        // A recovery counts only if the state topic had the failure before. If the operator is
-        // quick, this process sees both at once.
+        // No partition is FAILED. That means a recovery only if one was FAILED before. If the
+        // operator was quick, this process never saw that, but the partition's previous state still
+        // shows it.
         let mut states = (0..).zip(&states);
         self.seen.failure || states.any(|(index, value)| self.entry.is_recovered(index, value))
     }
 
-    /// Marks a stopped topic as outdated, and lists both clusters again after its start. True if
-    /// the topic got the mark.
+    /// Notes that the topic is stopped, which makes its cached metadata outdated. Once it is
+    /// started again, requests a new listing of both clusters. Returns true if the topic has just
+    /// become outdated.
     pub(super) fn follow_start(&mut self, record: &TopicValue, effects: &mut Effects) -> bool {
         if record.desired_of(PartitionState::Unknown) == DesiredState::Stopped {
             return !std::mem::replace(&mut self.seen.stop, true);
@@ -54,8 +58,8 @@ impl Topic {
         false
     }
 
-    /// True if the mirror's coordinator has recreated the topic. In that case the new topic is
-    /// adopted.
+    /// Notices the end of a repair, which another process may have run. If it has recreated the
+    /// destination topic, continues with the new one and returns true.
     pub(super) fn follow_recreation(
         &mut self,
         context: &Context,
@@ -77,12 +81,14 @@ impl Topic {
         false
     }
 
-    /// Resets the topic once the mirror's coordinator has restored its original configs. Otherwise
-    /// this process would mirror without the config overrides after the next start. It also clears
-    /// a permanent failure, because the source topic may have been recreated by then. If the cause
-    /// remains, the next listing finds it again. Returns true if the gate has changed.
+    /// Resets the topic once its original configs were restored, possibly by another process.
+    /// Otherwise this process would mirror without the config overrides after the next start. It
+    /// also clears a permanent failure, because the source topic may have been recreated by then.
+    /// If the cause remains, the next listing finds it again. Returns true if the data path must be
+    /// told.
     pub(super) fn follow_restore(&mut self, record: &TopicValue) -> bool {
-        // Only a change counts: the read model can still show the record from before a new hold.
+        // React only when the overrides disappear from the state record. Their absence alone proves
+        // nothing: the cached state record can be older than a hold that has just completed.
         let was_recorded = std::mem::replace(&mut self.seen.hold, !record.belongs_to_clients());
         let is_restored =
             was_recorded && !self.seen.hold && (self.is_held() || self.has_permanent_failure());
@@ -94,7 +100,7 @@ impl Topic {
         is_restored
     }
 
-    /// Queues a recreation if one has begun, or if a partition differs from its source.
+    /// Queues the repair step if a repair has begun, or if a partition differs from its source.
     pub(super) fn recreate_if_diverged(
         &mut self,
         context: &Context,
@@ -109,8 +115,8 @@ impl Topic {
                 context.settings.on_divergence != OnDivergence::Fail
                     && context.desired(name) == DesiredState::Mirroring
             };
-            // The stored reason may contain advice for an earlier policy, or the error of a
-            // cancelled repair.
+            // The step is also needed just to rewrite the partition's reason, which may contain
+            // advice for an earlier `on_divergence` policy, or the error of a cancelled repair.
             let is_outdated =
                 || reasons::changed_reason(context, name, value, Repair::Unhindered).is_some();
             !id.is_zero()
@@ -119,8 +125,8 @@ impl Topic {
         };
 
         let has_work = if self.has_permanent_failure() {
-            // A stop or a pause waits until the mark of the repair is withdrawn, also if the source
-            // has lost the topic.
+            // A failed topic is not repaired. But a stop or a pause waits until a repair that has
+            // begun is cancelled, and this step does that, even if the source has lost the topic.
             is_recreating && context.desired(name) != DesiredState::Mirroring
         } else {
             is_recreating || diverged.into_iter().any(is_due)
@@ -131,15 +137,17 @@ impl Topic {
         }
     }
 
-    /// Holds the topic as soon as the owner of one of its partitions has compared both logs.
+    /// Holds the topic as soon as the state of one partition shows that its logs were compared and
+    /// found equal.
     pub(super) fn hold_if_adopted(
         &mut self,
         context: &Context,
         states: Vec<&PartitionValue>,
         effects: &mut Effects,
     ) {
-        // A stopped partition was compared with an earlier topic, and so may have been one that is
-        // waiting for an operator. Both are compared again first.
+        // A stopped partition does not count, because it was compared with an earlier topic. The
+        // same may be true of one that has failed permanently and waits for an operator. Both are
+        // compared again first.
         let is_adopted = |value: &PartitionValue| {
             value.state != PartitionState::Stopped
                 && !value.has_failed_for_good()
@@ -151,11 +159,11 @@ impl Topic {
         }
     }
 
-    /// Holds the configs now, or as soon as the topic is ready. Holds nothing if the mirror
-    /// `is_deleted`.
+    /// Queues a hold now, or as soon as the topic is ready. Queues none if the mirror `is_deleted`.
     pub(super) fn want_hold(&mut self, context: &Context, is_deleted: bool, effects: &mut Effects) {
         self.hold_wanted = true;
-        // The last records of a stop are copied until all partitions are STOPPED.
+        // A topic that is being stopped still needs its overrides: its last records are copied
+        // until all partitions are STOPPED.
         let is_stopping = || {
             context
                 .record(&self.name)
@@ -171,8 +179,8 @@ impl Topic {
         }
     }
 
-    /// Queues the restore of a topic whose partitions are all STOPPED. `is_known` says that every
-    /// topic was listed once.
+    /// Queues the restore of the configs, if all partitions are STOPPED. `is_known` says that the
+    /// reconciler has had its first complete view of the mirror's topics.
     pub(super) fn restore_if_stopped(
         &mut self,
         context: &Context,
@@ -191,7 +199,8 @@ impl Topic {
         let is_stopped = if self.is_ready() {
             self.is_stopped(context)
         } else {
-            // The mirror has only recorded that it will create the topic.
+            // The mirror had only recorded that it would create the topic. It never did, so there
+            // are no partitions to wait for.
             is_known
                 && record.destination_topic_id.is_zero()
                 && context.partition(&self.name, 0).is_none()

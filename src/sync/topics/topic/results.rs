@@ -19,12 +19,13 @@ use crate::topics::events::{Effect, Effects, Event, StepResult, TopicWork};
 use crate::topics::step_error::StepError;
 
 /// Two mirrors can start on the same topic at the same time. They write to different partitions of
-/// the state topic, so each waits this long for the other's record.
+/// the state topic, so neither write rejects the other. Each therefore waits this long for the
+/// other's state record before it mirrors.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
 
 impl Topic {
-    /// Marks the topic as new if this step can write its first record: another mirror may begin
-    /// with it at the same time.
+    /// Called when a step starts. Remembers if the step can write the topic's first state record,
+    /// because another mirror may be starting on the topic at the same time.
     pub(super) fn step_started(&mut self, context: &Context, work: &TopicWork) {
         let claims = matches!(work, TopicWork::Prepare { .. } | TopicWork::Hold);
         self.new_claim |= claims && context.record(&self.name).is_none();
@@ -75,7 +76,8 @@ impl Topic {
                 self.entry.partitions = ready.partitions;
                 self.on_renewed(context, ready.destination_topic_id, effects);
             }
-            // The reasons of the partitions have the error.
+            // Only log the error. The repair has already written it into the reasons of the
+            // partitions.
             StepResult::Recreated(Err(StepError::Refused(reason))) => {
                 self.log_failure(context, &reason, Failure::Temporary);
             }
@@ -104,7 +106,8 @@ impl Topic {
 
     fn on_held(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
         if context.record(&self.name).is_none() {
-            // The record was written, but this process has not read it yet.
+            // The hold has written the topic's state record, but this process has not read it back
+            // yet. Repeat the step until it has.
             self.queue(TopicWork::Hold, effects);
         } else if self.new_claim && context.states.model().mirrors().len() > 1 {
             self.phase.apply(Change::StepQueued);
@@ -118,7 +121,8 @@ impl Topic {
         }
     }
 
-    /// Opens a held topic to the data path, unless another mirror has it: only one mirror may.
+    /// Lets the data path mirror a held topic, unless another mirror copies it: only one mirror may
+    /// write to a topic.
     pub(super) fn on_claimed(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
         self.phase.apply(Change::StepEnded);
         if self.has_permanent_failure() {
