@@ -4,7 +4,7 @@
 //! - `schedules`: one mirror's data path under random faults.
 //! - `journey`: end-to-end failovers and failbacks with applications and an operator.
 //! - `situations`: scripted scenarios that check what the commands do and print.
-//! - `directions`: a model checker for which cluster of a pair is active.
+//! - `directions`: a model checker for which cluster is active when two mirror to each other.
 
 #![cfg(test)]
 
@@ -18,6 +18,6 @@ mod schedules;
 mod seeds;
 mod situations;
 
-/// The simulations spend a sixth of their time in the system's allocator.
+/// With the system's allocator, the simulations would spend a sixth of their time allocating.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

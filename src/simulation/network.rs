@@ -11,14 +11,17 @@ use truemirror_host::simulated;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cut {
+    /// Connections hang.
     Silent,
+    /// Connections are closed at once.
     Refused,
 }
 
 #[derive(Default)]
 struct Network {
+    /// The host on which each task runs.
     hosts: HashMap<Id, u16>,
-    /// By the calling host and the called port.
+    /// The paths that are cut, by calling host and called port.
     cuts: watch::Sender<BTreeMap<(u16, u16), Cut>>,
 }
 

@@ -7,7 +7,8 @@ use std::sync::Mutex;
 use tokio::runtime::{Builder, RngSeed, UnhandledPanic};
 use truemirror_host::random::set_seed;
 
-/// The seeds from `TRUEMIRROR_SEED` on. The variable `count` has their number.
+/// Returns the seeds to run, starting at `TRUEMIRROR_SEED`. `count` is the name of the environment
+/// variable that says how many.
 pub(crate) fn from_env(count: &str, default_count: u64) -> Range<u64> {
     let number = |name| Some(std::env::var(name).ok()?.parse::<u64>().unwrap());
     let first = number("TRUEMIRROR_SEED").unwrap_or(0);
@@ -39,7 +40,8 @@ pub(crate) fn run<T>(seed: u64, simulation: impl Future<Output = T>) -> Result<T
     })
 }
 
-/// Fails with the first line of each seed's error.
+/// Runs `simulate` for all seeds in parallel. If any fail, panics with the first line of each
+/// seed's error.
 pub(crate) fn assert_all_pass(
     seeds: impl Iterator<Item = u64> + Send,
     simulate: impl Fn(u64) -> Result<(), String> + Sync,

@@ -17,20 +17,23 @@ use crate::chance::{below, chance, offset_between, one_of};
 use crate::kafka::log::Log;
 use crate::kafka::{APPLICATIONS, Commit, Configs, Kafka, State};
 
-/// The numbers of records.
+/// A set of records, each identified by its unique number.
 pub(super) type Numbers = BTreeSet<u64>;
 /// The committed offset of each group in each partition.
 pub(super) type CommittedOffsets = BTreeMap<(&'static str, TopicPartition), i64>;
 
 pub(super) const GROUPS: [&str; 2] = ["billing", "counts"];
 
-/// Both clusters give out the same producer ids.
+/// The producer ids of the transactional producers. They are the same on every cluster, because
+/// each cluster assigns the same ids.
 const TRANSACTIONAL: [ProducerId; 2] = [ProducerId(1), ProducerId(2)];
 
-/// The producer that stays at the old cluster.
+/// The producer that somebody forgot to move: it keeps writing to the cluster that the other
+/// applications have left.
 pub(super) const FORGOTTEN: ProducerId = ProducerId(7);
 
-/// A store that needs every version of the last day.
+/// The topic configs of a versioned state store, which needs every version of a key from the last
+/// day.
 pub(super) const VERSIONED: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("min.compaction.lag.ms", "86400000"),
@@ -49,7 +52,7 @@ const TOPIC_CONFIGS: [&[(&str, &str)]; 7] = [
 /// A topic as the applications first created it.
 #[derive(Debug)]
 pub(super) struct Topic {
-    /// All values in force.
+    /// The effective topic configs, including the cluster's defaults.
     pub(super) configs: Configs,
     pub(super) partitions: usize,
 }
@@ -76,7 +79,8 @@ pub(super) struct Applications {
     transactional: Numbers,
     /// Records that retention, compaction or the loss of a disk has removed somewhere.
     expired: Numbers,
-    /// By group: the records that it has read, or that an operator has let it pass.
+    /// For each group in `GROUPS`: the records that it has read, or that an operator's offset reset
+    /// has deliberately skipped.
     read: [Numbers; 2],
     last_committed_offsets: CommittedOffsets,
     /// The second group is of the type `streams`.
@@ -85,7 +89,7 @@ pub(super) struct Applications {
     has_open_commit: bool,
 }
 
-/// The number of a record of the applications.
+/// Returns the unique number of a record, or `None` if the applications did not write it.
 pub(super) fn number(record: &Record) -> Option<u64> {
     let in_header = || record.headers.first()?.value.as_ref();
     str::from_utf8(record.value.as_ref().or_else(in_header)?)
@@ -142,8 +146,9 @@ impl Applications {
         partitions.collect()
     }
 
-    /// Starts tracking the active cluster's consumer offsets here, because the reverse mirror can
-    /// overwrite them on the cluster before a switch has ended.
+    /// Takes a snapshot of the active cluster's consumer offsets, which later commits keep up to
+    /// date. The offsets are tracked here because the reverse mirror can overwrite them on the
+    /// cluster before a switch (a planned move to the other cluster) has ended.
     pub(super) fn track_committed_offsets(&mut self) {
         self.last_committed_offsets = commits(&self.cluster);
     }
@@ -165,7 +170,8 @@ impl Applications {
         &self.acknowledged - &self.expired
     }
 
-    /// True if the log of the applications has had this start since they came to its cluster.
+    /// True if `start` was already the partition's log start offset when the applications moved to
+    /// their current cluster.
     pub(super) fn has_found_start(&self, partition: &TopicPartition, start: i64) -> bool {
         self.first_starts.get(partition) == Some(&start)
     }
@@ -232,7 +238,7 @@ impl Applications {
         }
     }
 
-    /// The producers commit their open transactions, and then all applications stop.
+    /// Stops the applications cleanly: the producers commit their open transactions first.
     pub(super) fn stop(&mut self) {
         info!(crashes = false, "the applications stop");
         for producer in TRANSACTIONAL {
@@ -241,7 +247,7 @@ impl Applications {
         self.halt();
     }
 
-    /// The producers leave their transactions open.
+    /// Stops the applications abruptly: the producers leave their transactions open.
     pub(super) fn crash(&mut self) {
         info!(crashes = true, "the applications stop");
         self.halt();
@@ -292,7 +298,7 @@ impl Applications {
             .change(|state| state.add_partitions_up_to(&name, topic.partitions));
     }
 
-    /// A producer writes a batch, or ends its transaction.
+    /// Lets a random producer write a batch or end its transaction.
     pub(super) fn write(&mut self) {
         let producer = chance(40).then(|| one_of(&TRANSACTIONAL));
         if let Some(producer) = producer
@@ -303,7 +309,8 @@ impl Applications {
 
         let partition = one_of(&self.partitions());
         if self.is_fenced(&partition) {
-            // A denied producer aborts its transaction, including its offset commit.
+            // A producer that is denied by an ACL aborts its transaction, including its offset
+            // commit.
             self.cluster.state().group(GROUPS[1]).unstable.clear();
             for producer in TRANSACTIONAL {
                 self.end_transaction(producer, false);
@@ -313,15 +320,16 @@ impl Applications {
         }
     }
 
-    /// A plain producer writes to the first partition of the first topic, also if that partition is
-    /// quiet.
+    /// Writes a non-transactional batch to the first partition of the first topic, even if that
+    /// partition is in `quiet`.
     pub(super) fn write_to_first_partition(&mut self) {
         let partition = self.partitions().remove(0);
         self.write_batch(&partition, None, None);
     }
 
-    /// Writes a batch after offsets that the cleaner has emptied. Without compaction, partition 0
-    /// gets a whole transaction.
+    /// Writes a batch next to offsets that have no visible record. In a compacted topic, it may
+    /// skip offsets first, as if the log cleaner had emptied them. In other topics, partition 0
+    /// gets a whole transaction, and the other partitions get a plain batch.
     pub(super) fn write_with_hole(&mut self, partition: &TopicPartition, time: i64) {
         if self.topics[&partition.topic].configs["cleanup.policy"].contains("compact") {
             log(&mut self.cluster.state(), partition).skip(one_of(&[0, 1, 9, 80]));
@@ -334,6 +342,7 @@ impl Applications {
         }
     }
 
+    /// True if an ACL denies the applications Write on the partition's topic.
     fn is_fenced(&self, partition: &TopicPartition) -> bool {
         let state = self.cluster.state();
         state.denies_write(&partition.topic, APPLICATIONS)
@@ -391,8 +400,8 @@ impl Applications {
         });
     }
 
-    /// [`FORGOTTEN`] writes a record to a cluster that the applications have left. Returns its
-    /// number, if the partition exists.
+    /// Writes a record as the [`FORGOTTEN`] producer, to a cluster that the applications may have
+    /// left. Returns the record's number, if the partition exists.
     pub(super) fn write_as_forgotten(
         &mut self,
         cluster: &Kafka,
@@ -452,8 +461,8 @@ impl Applications {
         }
     }
 
-    /// The offset at which a group resumes; without a valid committed offset, the end of the log.
-    /// Fails if an unread record is below the committed offset.
+    /// Returns the offset at which a group resumes. Without a valid committed offset, that is the
+    /// end of the log. Panics if an unread record is below the committed offset.
     fn position(&self, group: usize, partition: &TopicPartition) -> i64 {
         let name = GROUPS[group];
         let mut state = self.cluster.state();
@@ -488,8 +497,8 @@ impl Applications {
         }
     }
 
-    /// The first record that a group would pass without having read it, if it went to the end of
-    /// this log.
+    /// Returns the first record that a group would skip without having read it, if it were reset to
+    /// the end of this log.
     pub(super) fn first_unread(&self, group: usize, log: &Log) -> Option<Record> {
         let is_unread = |number| !self.read[group].contains(&number);
         log.committed()
@@ -497,8 +506,9 @@ impl Applications {
             .find(|record| number(record).is_some_and(is_unread))
     }
 
-    /// Both groups read a partition. Returns the offset below which the applications delete its
-    /// records then, if they run at `cluster`.
+    /// Lets both groups read from a partition, and returns the lower of their committed offsets.
+    /// The applications may delete the records below it. Returns `None` if they do not run on
+    /// `cluster`, or if an ACL denies their writes to the topic.
     pub(super) fn read_to_delete(
         &mut self,
         cluster: &Kafka,
@@ -515,8 +525,9 @@ impl Applications {
             .min()
     }
 
-    /// Fails if a cleaner has removed one of the records `before` that was younger than the topic's
-    /// `min.compaction.lag.ms` at `now_ms`. The owner of the topic relies on that config.
+    /// Panics if the log cleaner has removed one of the records in `before` that was younger than
+    /// the topic's `min.compaction.lag.ms` at `now_ms`. The application that uses the topic relies
+    /// on that config.
     pub(super) fn assert_cleanable(
         &self,
         partition: &TopicPartition,
@@ -539,7 +550,7 @@ impl Applications {
         );
     }
 
-    /// Returns the new committed offset.
+    /// Lets a group read a random number of records and commit. Returns the new committed offset.
     fn read_some(&mut self, group: usize, partition: &TopicPartition) -> i64 {
         let from = self.position(group, partition);
         let stable = log(&mut self.cluster.state(), partition)
@@ -550,7 +561,7 @@ impl Applications {
         offset
     }
 
-    /// A group reads some records and commits.
+    /// Lets a random group read some records and commit.
     pub(super) fn consume(&mut self) {
         let group = below(GROUPS.len());
         let partition = one_of(&self.partitions());
@@ -560,7 +571,7 @@ impl Applications {
         }
     }
 
-    /// A group reads up to `end`, or as far as the open transactions let it.
+    /// Lets a group read up to `end`, or up to the last stable offset if that is lower.
     pub(super) fn consume_up_to(&mut self, name: &str, partition: &TopicPartition, end: i64) {
         let group = GROUPS.iter().position(|group| *group == name).unwrap();
         let from = self.position(group, partition);
@@ -568,7 +579,7 @@ impl Applications {
         self.commit(group, partition, end.min(stable).max(from));
     }
 
-    /// An operator sets the offset of a group, forwards or backwards.
+    /// Resets the offset of a random group, forwards or backwards, as an operator would.
     pub(super) fn reset_group(&mut self) {
         let group = below(GROUPS.len());
         let partition = one_of(&self.partitions());
@@ -582,8 +593,8 @@ impl Applications {
     }
 
     fn commit(&mut self, group: usize, partition: &TopicPartition, offset: i64) {
-        // An offset committed after the write fence is not guaranteed to survive: a switch may
-        // already have synced the final offsets.
+        // Once ACLs deny writes to the topic, a newly committed offset is not guaranteed to
+        // survive: the planned move to the other cluster may already have synced the final offsets.
         if self.is_fenced(partition) {
             return;
         }
@@ -609,7 +620,8 @@ impl Applications {
             .insert(partition.clone(), commit);
     }
 
-    /// The producers end their transactions, so that every record is decided.
+    /// Commits or aborts every open transaction, so that the last stable offsets reach the log
+    /// ends.
     pub(super) fn end_transactions(&mut self) {
         for producer in TRANSACTIONAL {
             self.end_transaction(producer, chance(65));

@@ -12,7 +12,7 @@ use super::world::{Events, World};
 use crate::chance::{chance, millis_below, one_of};
 use crate::kafka::{Kafka, State};
 
-/// Never ends.
+/// Injects faults into every cluster that has several brokers. Never returns.
 pub(super) async fn cause(world: &World) {
     let with_several_brokers = world
         .clusters

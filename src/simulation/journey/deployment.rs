@@ -29,8 +29,9 @@ use crate::network;
 
 pub(super) const STATE_PARTITIONS: i32 = 2;
 
-/// Each deployment draws its `[mirror.groups]` from these. With the default limit, each wait for
-/// equal log starts would take more than a minute.
+/// Each deployment picks one of these as its `[mirror.groups]` settings. They all lower `max_wait`:
+/// with its default, the simulation would spend more than a minute each time that it waits for both
+/// clusters to have equal log start offsets.
 const GROUP_KEYS: [&str; 4] = [
     r#"interval = "2s", max_wait = "0s""#,
     r#"interval = "2s", max_wait = "5s""#,
@@ -43,6 +44,7 @@ const GROUP_KEYS: [&str; 4] = [
 pub(super) struct Settings {
     pub(super) include: &'static str,
     pub(super) on_divergence: &'static str,
+    /// Whether diverged records are saved to a separate topic before they are removed.
     pub(super) rescue: bool,
     /// The mirror names the mirror of the opposite direction as its `pair`.
     pub(super) has_pair: bool,
@@ -60,7 +62,7 @@ pub(super) enum Contact {
 #[derive(Debug)]
 struct Process {
     port: u16,
-    /// Dropping it is a SIGKILL.
+    /// The tasks of the running process. Dropping them simulates a SIGKILL.
     running: Option<JoinSet<()>>,
     restart_at: Instant,
     /// The configuration file.
@@ -79,7 +81,8 @@ impl Process {
 }
 
 thread_local! {
-    /// Compiling the patterns of a configuration would take a quarter of the time of a journey.
+    /// The parsed configurations, by their text. Without this cache, compiling their patterns would
+    /// take a quarter of the run time of a simulation.
     static PARSED: RefCell<BTreeMap<String, Config>> = const { RefCell::new(BTreeMap::new()) };
 }
 
@@ -89,27 +92,32 @@ pub(super) struct Deployment {
     pub(super) source: Kafka,
     pub(super) destination: Kafka,
     settings: Settings,
-    /// A supervisor restarts the processes whenever they die.
+    /// While this is true, `supervise` starts the processes, and restarts them whenever they die.
     pub(super) is_installed: bool,
-    /// The operator has stopped topics, and has not started all of them again.
+    /// The operator has stopped mirroring topics to make them writable, and has not started all of
+    /// them again.
     pub(super) has_stopped_topics: bool,
-    /// With a `method`, every range of offsets without records counts as slow.
+    /// The value of `mirror.fill.method`, which selects how truemirror fills offsets that have no
+    /// record. If it is set, `fill.threshold` is set to zero, so that the method applies even to
+    /// the shortest range of such offsets.
     pub(super) fill_method: Option<&'static str>,
-    /// Further lines of `[[mirror]]`.
+    /// Additional lines for the `[[mirror]]` table of the configuration file.
     pub(super) keys: String,
     pub(super) keep_deleted: Option<Duration>,
-    /// The cluster that the pair's shared configuration file calls the source.
+    /// The cluster that is active at the first start, if both directions of mirroring share one
+    /// configuration file. It is the cluster that this file calls the source.
     pub(super) first_active: Option<String>,
     /// The value of `[mirror.groups]`.
     pub(super) groups: &'static str,
     refresh_interval: &'static str,
     processes: Vec<Process>,
-    /// The process for the next command, if an error has advised another one.
+    /// The index of the process that receives the next command. It is set when an error message has
+    /// advised trying another process.
     next_listener: Rc<Cell<Option<usize>>>,
 }
 
 impl Deployment {
-    /// Uses the ports from `first_port` on. Starts no process.
+    /// Creates a deployment whose processes use the ports from `first_port` on. Starts no process.
     pub(super) fn new(
         source: &Kafka,
         destination: &Kafka,
@@ -210,14 +218,15 @@ impl Deployment {
         config
     }
 
-    /// Plans three processes. Returns their ports, which also name their hosts.
+    /// Configures three processes, without starting them. Returns their ports, which also identify
+    /// their hosts.
     pub(super) fn use_three_hosts(&mut self) -> [u16; 3] {
         let ports = [0, 1, 2].map(|place| self.processes[0].port + place);
         self.processes = ports.map(Process::new).into();
         ports
     }
 
-    /// The port of a process also names its host.
+    /// Returns the hosts of the processes. A host is identified by the port of its process.
     pub(super) fn hosts(&self) -> Vec<u16> {
         self.processes.iter().map(|process| process.port).collect()
     }
@@ -242,7 +251,7 @@ impl Deployment {
         self.settings
     }
 
-    /// Edits the file of each process.
+    /// Applies `change` to the settings, and rewrites the configuration file of each process.
     pub(super) fn configure(&mut self, change: impl FnOnce(&mut Settings)) {
         change(&mut self.settings);
         info!(mirror = self.name, ?self.settings, "the operator edits the configuration");
@@ -251,7 +260,7 @@ impl Deployment {
         }
     }
 
-    /// Starts the processes whose time has come.
+    /// Starts each process that is not running and whose downtime has passed.
     pub(super) fn supervise(&mut self) {
         for at in 0..self.processes.len() {
             let Process {
@@ -298,7 +307,7 @@ impl Deployment {
         }
     }
 
-    /// The rows of `truemirror plan --json`.
+    /// Returns the rows of `truemirror plan --json`.
     pub(super) fn plan(&self) -> impl Future<Output = Vec<Value>> + use<> {
         let config = self.config(self.processes[0].port);
         async move {
@@ -308,8 +317,8 @@ impl Deployment {
         }
     }
 
-    /// The verdicts of `status --json` if no process responds, and the command has the
-    /// configuration file.
+    /// Returns the readiness reports (verdicts) that `status --json` prints when no process
+    /// responds. The command then reads the clusters itself, using the configuration file.
     pub(super) fn verdicts_without_process(&self) -> impl Future<Output = Vec<Value>> + use<> {
         let config = self.config(self.processes[0].port);
         async move {
@@ -333,7 +342,7 @@ impl Deployment {
         );
 
         async move {
-            // A killed command has left its output.
+            // Discard any output that an earlier, cancelled command has left in the buffers.
             Output::Stdout.take();
             Output::Stderr.take();
             let command = CommandLine::read(line.split(' ')).unwrap().command;
@@ -364,7 +373,7 @@ impl Deployment {
     }
 }
 
-/// The end of a command.
+/// The result and the output of a finished command.
 #[derive(Debug)]
 pub(super) struct Outcome {
     /// The exit code, or the error that ends the command.

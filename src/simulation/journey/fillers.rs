@@ -1,6 +1,7 @@
 //! Checks after each change to a simulated cluster that no consumer of a MIRRORING or STOPPED
 //! partition can see a *filler*, a placeholder record with which truemirror fills an empty offset.
-//! It reads the logs and the state topic directly, not through truemirror.
+//! It reads the logs directly, and also the state topic, in which truemirror stores the state of
+//! each mirrored partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,10 +24,11 @@ const STATE_TOPIC: &str = "__mirror_state";
 
 #[derive(Default)]
 struct Watch {
-    /// The next offset to read in each state partition.
+    /// The next offset to read in each partition of the state topic.
     positions: BTreeMap<usize, i64>,
+    /// The latest stored state of each mirrored partition.
     recorded: BTreeMap<MirrorPartition, PartitionValue>,
-    /// The state and the end of each log at its last check.
+    /// The stored state, the fill stage and the log end offset of each partition at its last check.
     checked: BTreeMap<MirrorPartition, (PartitionState, FillStage, i64)>,
     was_mirroring: BTreeSet<MirrorPartition>,
 }
@@ -95,7 +97,8 @@ impl Watch {
             }
 
             match value.state {
-                // It is shown as LOG_TRUNCATION.
+                // The offsets below the source's log start offset are still being filled. Users see
+                // this partition as LOG_TRUNCATION, not as MIRRORING.
                 PartitionState::Mirroring if stage == FillStage::Prefix => continue,
                 PartitionState::Mirroring => {
                     self.was_mirroring.insert(key.clone());
@@ -108,8 +111,9 @@ impl Watch {
             }
 
             assert_eq!(stage, FillStage::None, "{name} is {}", value.state);
-            // A disturbed stop before the first MIRRORING can leave the empty records of the
-            // prefix, as `docs/reference/mirroring.md` says.
+            // The offsets below the source's log start offset are filled with empty records. These
+            // can remain if mirroring is stopped before the partition has ever been MIRRORING, and
+            // a fault disturbs that stop.
             let may_keep_prefix = !self.was_mirroring.contains(key);
 
             let mut shown = partition.log.committed().into_iter();

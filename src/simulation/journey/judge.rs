@@ -1,7 +1,8 @@
-//! Checks in the end-to-end simulation that the CLI tells the truth. It runs `status`, `switch` and
-//! `stop`, and compares what they say about data loss, readiness and remedies with the actual state
-//! of the simulated clusters. Each false statement is recorded as an *objection*, which fails the
-//! test at its end.
+//! Checks in the end-to-end simulation that the CLI tells the truth. It runs `status`, `switch` (a
+//! planned move to the standby cluster) and `stop` (which ends mirroring and makes the topics
+//! writable). It compares what they say about data loss, readiness and remedies (the commands that
+//! `status` advises) with the actual state of the simulated clusters. Each false statement is
+//! recorded as an *objection*, which fails the test at its end.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,25 +21,28 @@ use super::world::World;
 use crate::chance::chance;
 use crate::kafka::APPLICATIONS;
 
-/// The commands round their seconds.
+/// The tolerance for durations, because the commands print rounded seconds.
 const ROUNDING: Duration = Duration::from_millis(100);
 
-/// The time it takes every process to read a new record in the state topics.
+/// The time it takes every truemirror process to see a change of the mirroring state, which is
+/// stored in a topic on each cluster.
 const SPREADING: Duration = Duration::from_secs(3);
 
-/// Checks the statements about one mirror.
+/// Checks what the commands print about one mirror.
 pub(super) struct Judge<'w> {
     pub(super) world: &'w World,
     pub(super) mirror: &'w RefCell<Deployment>,
+    /// The records that the mirror is expected to copy.
     pub(super) duty: ExpectedRecords,
     /// The operator's current step, for the objections.
     pub(super) step: &'static str,
 }
 
-/// The truth at the beginning of a command.
+/// The actual state of the simulation when a command begins.
 pub(super) struct Before {
     records: Snapshot,
     contact: Contact,
+    /// The length of the simulation's event log, to find the faults that are injected later.
     story_length: usize,
 }
 
@@ -54,7 +58,7 @@ impl Judge<'_> {
         self.hear_before("switch --all").await
     }
 
-    /// The same before a switch with these arguments.
+    /// Like `hear`, but `switch` is the command line whose dry run is checked.
     pub(super) async fn hear_before(&self, switch: &str) -> Readiness {
         let mut readiness = Readiness {
             said_by: Vec::new(),
@@ -77,7 +81,7 @@ impl Judge<'_> {
         readiness
     }
 
-    /// Returns the remedies of the status.
+    /// Runs `status` and checks the data loss that it states. Returns the remedies that it advises.
     async fn hear_status(&self, readiness: &mut Readiness) -> BTreeSet<Remedy> {
         let before = self.before();
         let status = self.status().await;
@@ -125,8 +129,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Tries each remedy as a dry run. A finding may be gone by then, so a remedy is wrong only if
-    /// it is rejected, printed again and rejected again.
+    /// Tries each remedy as a dry run. The problem that `status` reported may be gone by then, so a
+    /// remedy is wrong only if it is rejected, printed again and rejected again.
     async fn try_remedies(&self, remedies: BTreeSet<Remedy>) {
         let refused = self.refusals(remedies).await;
         if refused.is_empty() {
@@ -154,8 +158,9 @@ impl Judge<'_> {
         refusals
     }
 
-    /// `switch` is the end of the first attempt after `readiness`. The applications must have been
-    /// at rest since then.
+    /// Objects if a switch has failed although the commands in `readiness` said that it would work,
+    /// and no fault has been injected since. `switch` is the outcome of the first attempt after
+    /// those commands. The applications must have been idle in between.
     pub(super) fn judge_switch(&self, readiness: &Readiness, switch: &Outcome) {
         let said_by = &readiness.said_by;
         // The operator may have chosen a process that is down.
@@ -172,8 +177,8 @@ impl Judge<'_> {
         ));
     }
 
-    /// `stop` is the end of a stop with [`statements::WAITING_STOP`] that has made its topics
-    /// writable.
+    /// Checks the output and the exit code of a `stop` command. It must have run with
+    /// [`statements::WAITING_STOP`], and have made its topics writable.
     pub(super) async fn judge_stop(&self, before: Before, stop: &Outcome) {
         let report = statements::report_of_stop(stop);
         let is_incomplete = matches!(stop.result, Ok(INCOMPLETE));
@@ -188,7 +193,7 @@ impl Judge<'_> {
             _ => {}
         }
 
-        // The stop's report describes the copy as it was at the end of the stop.
+        // The report of `stop` describes the destination as it was when the command ended.
         let after = self.snapshot();
         let at_start = before.records.with_copy_of(&after);
         let truth = self.loss_between(&at_start, &after);
@@ -211,7 +216,8 @@ impl Judge<'_> {
         }
     }
 
-    /// The stop has said that the `read_only` topics need a failover of their own.
+    /// Objects if a mirrored topic still denies writes after `stop`. The `read_only` topics are
+    /// exempt, because `stop` has said that they need a separate failover.
     fn judge_writable(&self, read_only: &BTreeSet<&str>) {
         let destination = self.mirror.borrow().destination.clone();
         let state = destination.state();
@@ -265,16 +271,18 @@ impl Judge<'_> {
         false
     }
 
-    /// The records of an old source have invented times, and a cluster in the middle of a chain
-    /// gets its records later than their times say.
+    /// True if record timestamps show how far the destination lags. They do not in the scenario
+    /// with a `fill_method`, whose records have invented timestamps. Nor do they in a chain of
+    /// three clusters, where the middle one receives records later than their timestamps say.
     fn has_true_timestamps(&self) -> bool {
         let mirror = self.mirror.borrow();
         mirror.fill_method.is_none() && self.world.clusters.len() == 2
     }
 
-    /// A mirror without a pair cannot know that the clients of its stopped topics have returned to
-    /// its source. Until the operator starts them, its statements cover only the topics that it
-    /// lists.
+    /// Removes the topics that the command did not list from the loss that it must report. This
+    /// applies to a one-way mirror with stopped topics. Such a mirror cannot know that the clients
+    /// have returned to its source, so until the operator starts these topics again, the commands
+    /// cover only the topics that they list.
     fn leave_out_stopped(&self, truth: &mut TrueLoss, is_named: impl Fn(&str) -> bool) {
         let mirror = self.mirror.borrow();
         if mirror.has_stopped_topics && !mirror.settings().has_pair {
@@ -283,7 +291,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Both sites of a pair give the verdicts on both mirrors.
+    /// Runs `status --json`. If the mirror is paired with one in the opposite direction, it asks
+    /// the processes of either one, because both report on both mirrors.
     async fn status(&self) -> Outcome {
         let mirror = self.mirror.borrow().name.clone();
         let mut mirrors = self.world.mirrors.iter();

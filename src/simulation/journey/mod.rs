@@ -3,7 +3,10 @@
 //!
 //! The processes and the operator's commands are the real ones. Two or three Kafka clusters, the
 //! network and the clocks are in memory. The clock stands still while there is work, so a journey
-//! of minutes takes a fraction of a second. A seed repeats exactly.
+//! of minutes takes a fraction of a second. The same seed always produces the same journey.
+//!
+//! A *pair* is two mirrors in opposite directions, and a *switch* is a planned move to the other
+//! cluster. To keep offsets identical, truemirror *fills* the offsets that have no record.
 //!
 //! | file | content |
 //! |---|---|
@@ -60,25 +63,27 @@ use crate::{digest, seeds};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// The operator stops and starts each mirror.
+    /// Failovers and failbacks, in which the operator stops and starts each mirror.
     WaysBack,
-    /// A pair runs all the time, and the operator switches.
+    /// Both mirrors of a pair run all the time, and the operator switches back and forth.
     Switches,
-    /// The source's logs start above 0 and have holes, and an outage leaves gaps.
+    /// The source's logs start above 0 and have offsets without records. During an outage of
+    /// truemirror, more records expire before they are mirrored.
     OldSources,
-    /// Three processes copy, and two of them lose paths.
+    /// Three processes run the mirror, and two of them lose network connections.
     CutPaths,
     /// Administrators and deployment tools change both clusters of a pair.
     Life,
-    /// The mirror has a prefix or a late start.
+    /// The mirror adds a prefix to topic names, or starts at the latest offset.
     OneWay,
-    /// The source dies under applications that turn input into output.
+    /// The source cluster dies while applications read one topic and write another.
     LostWork,
-    /// Teams delete, recreate and exclude topics, also during outages and moves.
+    /// Teams delete, recreate and exclude topics, also during outages, switches and failovers.
     Churn,
 }
 
-/// `mirror.fill.method` and the destination's cleaner. The seeds of old sources take them in turn.
+/// Combinations of `mirror.fill.method` and the state of the destination's log cleaner. The seeds
+/// of `Kind::OldSources` cycle through them.
 const FILLS: [(&str, Cleaner); 8] = [
     ("append", Cleaner::On),
     ("takeover", Cleaner::On),
@@ -137,8 +142,9 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<FillsUsed, String>) {
         let _recording = story.record();
         simulated::start();
 
-        // One more branch below would change the order of the polls, and with it the story of each
-        // seed.
+        // These kinds are handled outside of the large `select!` below. Another branch there would
+        // change the order in which the futures are polled, and with it the events that each seed
+        // produces.
         if kind == Kind::OldSources {
             return Box::pin(copy_old_sources(story.clone(), seed)).await;
         }
@@ -178,8 +184,8 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<FillsUsed, String>) {
     (story.since(0), Err(faults.join(" | ")))
 }
 
-/// Runs `count` journeys, unless `TRUEMIRROR_JOURNEYS` gives another number. Unless that is lower,
-/// they must use all of the `required` fill techniques.
+/// Runs `count` journeys, or as many as `TRUEMIRROR_JOURNEYS` says. If at least `count` journeys
+/// run, they must together use all of the `required` fill techniques.
 fn assert_all_pass(kind: Kind, count: u64, required: &[(FillPhase, Fill)]) {
     let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", count);
     let taken = Mutex::new(FillsUsed::new());
@@ -224,17 +230,17 @@ fn repeated_failovers_and_failbacks_lose_nothing() {
 }
 
 #[test]
-fn switches_of_a_pair_lose_nothing() {
+fn planned_switches_between_two_clusters_lose_nothing() {
     assert_all_pass(Kind::Switches, 40, &[]);
 }
 
 #[test]
-fn a_topic_prefix_and_a_late_start_preserve_offsets() {
+fn offsets_are_preserved_with_a_topic_prefix_or_when_starting_at_the_latest_offset() {
     assert_all_pass(Kind::OneWay, 24, &[]);
 }
 
 #[test]
-fn a_failover_skips_no_pipeline_work_except_in_reported_topics() {
+fn stream_processors_skip_no_input_after_a_failover_unless_the_topic_was_reported() {
     assert_all_pass(Kind::LostWork, 40, &[]);
 }
 
@@ -244,7 +250,7 @@ fn mirroring_continues_if_one_of_three_hosts_has_a_working_network() {
 }
 
 #[test]
-fn a_pair_recovers_from_random_changes_with_only_the_printed_remedies() {
+fn two_way_mirroring_recovers_from_random_changes_by_following_the_advice_of_status() {
     assert_all_pass(Kind::Life, 40, &[]);
 }
 
@@ -254,7 +260,7 @@ fn records_of_a_deleted_topic_are_kept_for_the_configured_time() {
 }
 
 #[test]
-fn holes_and_gaps_are_mirrored_with_every_fill_method_without_visible_fillers() {
+fn every_fill_method_mirrors_empty_offset_ranges_without_visible_placeholder_records() {
     let ways = [
         (FillPhase::FirstCopy, Fill::Jump),
         (FillPhase::FirstCopy, Fill::ServedHole),

@@ -1,7 +1,7 @@
 //! A simulated stream processing application with two stages, used to check that a failover skips
-//! no work. Each stage reads one topic, writes each record to the next topic, commits its offsets,
-//! and occasionally purges its input. Another producer delays the mirroring of these topics with
-//! open transactions.
+//! no work. Its records are numbered customer *orders*. Each stage reads one topic, writes each
+//! order to the next topic, commits its offsets, and occasionally purges its input. Another
+//! producer delays the mirroring of these topics with open transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -56,7 +56,8 @@ pub(super) struct Pipeline {
     transaction: Option<OpenTransaction>,
     purge_percent: usize,
     written: i32,
-    /// By partition and offset: the order of each record that was ever written.
+    /// For each partition and offset, the number of the order that was written there. Entries stay
+    /// after a purge.
     orders: BTreeMap<TopicPartition, BTreeMap<i64, i32>>,
 }
 
@@ -68,7 +69,8 @@ fn partitions_of(topic: &str) -> [TopicPartition; 2] {
     PARTITIONS.map(|index| TopicPartition::new(topic, index))
 }
 
-/// A record whose value is no number, so that the other applications of a journey ignore it.
+/// Encodes a batch of one record. Its value is not a plain number, so the simulation's other
+/// applications, which track records by number, ignore it.
 fn batch(text: String, options: &BatchOptions, now_ms: i64) -> bytes::Bytes {
     let record = Record {
         offset: 0,
@@ -157,7 +159,8 @@ impl Pipeline {
         });
     }
 
-    /// A stage turns the decided records of one partition into output, and then commits them.
+    /// Lets a stage read one input partition up to the last stable offset, write the orders to its
+    /// output, and then commit its offset.
     fn process(&mut self, stage: Stage) {
         let input = one_of(&partitions_of(stage.input));
         let from = committed(&self.cluster, stage, &input).unwrap_or(0);
@@ -187,8 +190,9 @@ impl Pipeline {
         });
     }
 
-    /// Randomly makes a stage delete the input that it has committed. `copy` must already have
-    /// these records, because never mirroring them would be a different kind of loss.
+    /// Randomly makes a stage delete the input below its committed offset. The standby cluster
+    /// `copy` must already have these records, because never mirroring them would be a different
+    /// kind of loss.
     pub(super) fn purge(&self, copy: &Kafka) {
         let stage = one_of(&STAGES);
         let input = one_of(&partitions_of(stage.input));
@@ -202,8 +206,9 @@ impl Pipeline {
         }
     }
 
-    /// The orders that have reached the input of a stage on `copy`, that it will not read there,
-    /// and that its output there never received.
+    /// Returns the orders that a stage would skip after a failover to the cluster `copy`. They are
+    /// in the stage's input there, below its committed offset, but are missing from its output
+    /// there.
     pub(super) fn skipped_work(&self, stage: Stage, copy: &Kafka) -> BTreeSet<i32> {
         let orders_below = |name: &TopicPartition, end: i64| -> Vec<i32> {
             let orders = self.orders.get(name).map(|orders| orders.range(..end));
@@ -250,7 +255,8 @@ fn committed(cluster: &Kafka, stage: Stage, input: &TopicPartition) -> Option<i6
     Some(state.group(stage.group).offsets.get(input)?.offset)
 }
 
-/// The offset after the last record of a copy. The control record of a stop may follow.
+/// Returns the offset after the last data record of a partition on `copy`. The log end offset can
+/// be higher, because truemirror may append a control record when it stops mirroring.
 fn end_of(copy: &Kafka, name: &TopicPartition) -> i64 {
     let mut state = copy.state();
     let Ok(stored) = state.partition(&name.topic, name.partition) else {

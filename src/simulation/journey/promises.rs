@@ -15,7 +15,7 @@ use super::applications::{
 use crate::kafka::Kafka;
 use crate::kafka::log::Log;
 
-/// A source and its copy.
+/// A source cluster and the cluster that it is mirrored to.
 pub(super) struct MirroredClusters<'a> {
     pub(super) source: Kafka,
     pub(super) copy: Kafka,
@@ -58,10 +58,14 @@ impl MirroredClusters<'_> {
         logs.collect()
     }
 
-    /// The topics whose divergence may have disappeared since the source had these `logs`. A later
-    /// record of the same key makes an extra record look compacted away, and an aborted record
-    /// matches a control record in the copy. A cluster in the middle of a chain follows its own
-    /// source's log start offset with a delay, so it can remove the records that differ.
+    /// Returns the topics whose copy may no longer look diverged, because the source has changed
+    /// since its partitions had the offset ranges in `logs`. That can happen in three ways:
+    /// - The source has a newer record of the same key, so an extra record in the copy looks as if
+    ///   the source had compacted it away.
+    /// - The source has an aborted record at an offset where the copy has a control record. These
+    ///   match, because consumers see neither.
+    /// - The source has removed the records that differ. In a chain of three clusters, the middle
+    ///   one follows the log start offset of its own source with a delay.
     pub(super) fn may_have_converged(
         &self,
         logs: &[(TopicPartition, Range<i64>)],
@@ -85,9 +89,10 @@ impl MirroredClusters<'_> {
         topics
     }
 
-    /// True if the source has offsets, with or without records, that its stopped copy did not
-    /// receive. If the copy does not end with a record, its last offset may be the stop's control
-    /// record.
+    /// True if the source has offsets, with or without records, that the copy did not receive
+    /// before mirroring was stopped. If the copy does not end with a data record, its last offset
+    /// is not counted, because it may be the control record that truemirror appends when it stops
+    /// mirroring.
     pub(super) fn lacks_offsets(&self) -> bool {
         let ends = self.source_ends();
         let mut copy = self.copy.state();
@@ -117,8 +122,9 @@ impl MirroredClusters<'_> {
         }
     }
 
-    /// The copy has every offset of the source. Unless its stop `is_clean`, control records may
-    /// follow them.
+    /// Checks that the copy has every offset of the source. If `is_clean`, the log end offsets must
+    /// be equal. Otherwise the copy may be longer, because stopping a mirror can append control
+    /// records.
     pub(super) fn has_equal_ends(&self, is_clean: bool) -> Result<(), String> {
         for partition in self.applications.partitions() {
             let [source, copy] = [&self.source, &self.copy].map(|cluster| {
@@ -136,7 +142,7 @@ impl MirroredClusters<'_> {
         Ok(())
     }
 
-    /// The copy has the source's records at the source's offsets, and no others.
+    /// Checks that the copy has the source's records at the source's offsets, and no others.
     pub(super) fn has_equal_records(&self) -> Result<(), String> {
         if self.copy.state().has_guest_replica() {
             return Err("a partition has a replica on truemirror".to_owned());
@@ -168,8 +174,9 @@ impl MirroredClusters<'_> {
         }
     }
 
-    /// The copy follows each log start that the source has advanced while it was active. It keeps
-    /// the records that the source has lost as a standby.
+    /// Checks that the copy's log start offset has followed the source's, if the source advanced it
+    /// while the applications ran there. Records that the source deleted earlier, while it was the
+    /// standby, may remain in the copy.
     fn compare_starts(
         &self,
         partition: &TopicPartition,
@@ -188,7 +195,8 @@ impl MirroredClusters<'_> {
         ))
     }
 
-    /// The copy has the source's records up to its own last record. It may lack the later ones.
+    /// Checks that the copy has the source's records up to its own last record. It may be missing
+    /// the later ones.
     pub(super) fn has_first_records(&self) -> Result<(), String> {
         let needed = self.applications.needed();
         let mut source = self.source.state();
@@ -228,7 +236,7 @@ impl MirroredClusters<'_> {
         Ok(())
     }
 
-    /// Every consumer offset on the source has been synced.
+    /// Checks that every consumer offset on the source has been synced.
     pub(super) fn has_equal_offsets(&self) -> Result<(), String> {
         self.has_committed_offsets(&commits(&self.source))
     }
@@ -254,9 +262,11 @@ impl MirroredClusters<'_> {
                 continue;
             }
 
-            // Two unrelated logs count as identical if the source's cleaner has removed all their
-            // common offsets. An initial copy never lowers an offset that a client committed, and
-            // the group skips no source record.
+            // One difference is allowed: in a compacted topic, the copy's consumer offset may be
+            // ahead, up to the source's first record. If the source's cleaner has removed all
+            // offsets that two unrelated logs have in common, truemirror treats the logs as
+            // identical. Its initial sync then never lowers an offset that a client has committed
+            // on the copy. The group still skips no source record.
             let configs = &self.applications.topics()[&partition.topic].configs;
             let stored = source.partition(&partition.topic, partition.partition);
             let first = stored
@@ -275,8 +285,9 @@ impl MirroredClusters<'_> {
         Ok(())
     }
 
-    /// No group of the source would be reset to the end of a stopped copy and skip unread records.
-    /// If the operator `is_warned`, a group may have no offsets at all for a topic.
+    /// Checks that, after mirroring was stopped, no group of the source would be reset to the end
+    /// of the copy and skip unread records. If truemirror has warned the operator (`is_warned`), a
+    /// group may have no offsets at all for a topic.
     pub(super) fn has_valid_offsets(&self, is_warned: bool) -> Result<(), String> {
         let mut source = self.source.state();
         let mut copy = self.copy.state();
@@ -291,7 +302,8 @@ impl MirroredClusters<'_> {
                 let log = &stored.log;
                 let commit = commits.get(partition).map(|commit| commit.offset);
                 let is_valid = match commit {
-                    // The retention of the stopped topic can overtake a group, as at the source.
+                    // Once mirroring has stopped, retention can delete records that a group has not
+                    // read yet, just as on the source.
                     Some(offset) => offset.max(log.expired_end) >= log.start(),
                     None => is_warned && commits.keys().all(|other| other.topic != partition.topic),
                 };
@@ -309,7 +321,8 @@ impl MirroredClusters<'_> {
         Ok(())
     }
 
-    /// Each topic of the copy has the configs with which the applications first created it.
+    /// Checks that each topic of the copy has the configs with which the applications first created
+    /// it.
     pub(super) fn has_first_configs(&self) -> Result<(), String> {
         let copy = self.copy.state();
         let topics = self.applications.topics().iter();
@@ -334,7 +347,7 @@ fn compare_logs(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), Stri
     let shown = |log: &Log| {
         let mut records = log.committed();
         records.retain(|record| record.offset >= common_start);
-        // Each side cleans at its own times: only the last record of a key must be equal.
+        // Each cluster compacts at its own times, so only the last record of a key must be equal.
         if is_compacted {
             let last: BTreeMap<_, _> = records
                 .into_iter()
@@ -364,18 +377,22 @@ fn compare_logs(source: &Log, copy: &Log, is_compacted: bool) -> Result<(), Stri
     ))
 }
 
-/// Looking up a record's timestamp does not return an offset past that record.
+/// Checks that looking up a record's timestamp does not return an offset past that record.
 fn finds_times(copy: &Log) -> Result<(), String> {
     for record in copy.committed() {
         let Record {
             offset, timestamp, ..
         } = record;
-        // Brokers give control records the time of the copy, and their cleaners leave the time in
-        // an empty batch. `verify` names a look-up that fails for this reason.
+        // The look-up can hit a control batch, which the broker has stamped with the time of
+        // mirroring instead of the source's time. The log cleaner keeps that timestamp in an empty
+        // batch. This is tolerated, and `truemirror verify` reports a look-up that fails for this
+        // reason.
         let is_of_broker = copy
             .batch_at(timestamp)
             .is_some_and(|first| first.has(BatchHeader::CONTROL) || first.record_count == 0);
-        // Producers can give a removed record a later time than the next records have.
+        // The look-up can also hit a batch that begins below the log start offset, if a producer
+        // gave a since deleted record a later timestamp than the records after it. This is
+        // tolerated too.
         let is_of_producer = copy.batch_at(timestamp).is_some_and(|first| {
             first.base_offset < copy.start() && first.codec() != Ok(Codec::Zstd)
         });

@@ -1,6 +1,9 @@
 //! Parses the output of truemirror's commands in the end-to-end simulation: the stated data loss,
-//! readiness, the result of a stop, and the suggested remedies. `judge` checks whether they are
-//! true.
+//! readiness, the result of `stop` (which ends mirroring and makes topics writable), and the
+//! suggested remedies. `judge` checks whether they are true.
+//!
+//! `status` prints one *verdict* for each mirror. It says whether the mirror is ready for a
+//! *switch* (a planned move to its destination), and lists its problems as *findings*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +26,7 @@ pub(super) struct StatedLoss {
     pub(super) most_seconds: Option<f64>,
 }
 
-/// The verdicts in the output of `status --json`; `None` if the command has failed.
+/// Returns the verdicts in the output of `status --json`, or `None` if the command has failed.
 pub(super) fn verdicts(status: &Outcome) -> Option<Vec<Value>> {
     let mut status: Value = serde_json::from_str(&status.output).ok()?;
     serde_json::from_value(status["mirrors"].take()).ok()
@@ -38,7 +41,7 @@ pub(super) fn has_finding(verdict: &Value, code: &str) -> bool {
     findings.any(|finding| finding["code"] == code)
 }
 
-/// The loss of a failover by one mirror of `status --json`.
+/// Returns the data that a failover would lose, according to one mirror's verdict.
 pub(super) fn loss_in_status(verdict: &Value) -> StatedLoss {
     assert_eq!(verdict["lag"], verdict["loss"]["most_records"]);
     loss_in_json(&verdict["loss"])
@@ -73,7 +76,7 @@ pub(super) struct Forecast {
     pub(super) total: StatedLoss,
 }
 
-/// `None` if the output has no table.
+/// Parses the table of `stop --dry-run`. Returns `None` if the output has no table.
 pub(super) fn forecast_in_dry_run(stop: &Outcome) -> Option<Forecast> {
     let (_, table) = stop.output.split_once("MISSING-RECORDS")?;
 
@@ -131,7 +134,7 @@ pub(super) fn report_of_stop(stop: &Outcome) -> StopReport {
     }
 }
 
-/// True if the topics of the stop are writable, with or without all records.
+/// True if `stop` has made its topics writable, whether or not it has mirrored all records.
 pub(super) fn has_stopped(stop: &Outcome) -> bool {
     matches!(stop.result, Ok(DONE | INCOMPLETE))
 }
@@ -145,13 +148,14 @@ pub(super) struct Remedy {
 }
 
 impl Remedy {
-    /// The command line without the mirror.
+    /// Returns the command line, without the `--mirror` argument.
     pub(super) fn words(&self, flag: &str) -> String {
         format!("{} {flag} --topics {}", self.verb, self.topics)
     }
 }
 
-/// The deleted topics that a failover says it has left read-only.
+/// Returns the topics that `failover` says it has left read-only, because they were deleted on the
+/// source.
 pub(super) fn left_read_only(failover: &Outcome) -> BTreeSet<&str> {
     let remedies = failover.errors.lines().filter_map(|line| {
         let (_, command) = line.split_once("make it writable: truemirror failover")?;
@@ -168,8 +172,8 @@ pub(super) struct Backlog<'t> {
     pub(super) end: i64,
 }
 
-/// Parsed from a switch that was rejected because the destination is missing a topic's oldest
-/// records.
+/// Returns the offsets that groups must reach first, if a switch was rejected because the
+/// destination is missing a topic's oldest records.
 pub(super) fn backlogs(switch: &Outcome) -> Vec<Backlog<'_>> {
     if !switch
         .errors
@@ -194,13 +198,14 @@ pub(super) fn backlogs(switch: &Outcome) -> Vec<Backlog<'_>> {
     backlogs.collect()
 }
 
-/// The whole text of a finding. The reason of a partition can have a remedy too.
+/// Returns the whole text of a finding. Its remedy field is not enough, because the `text` field
+/// can quote a partition's error message, which may advise a command too.
 pub(super) fn text_of(finding: &Value) -> String {
     let field = |name: &str| finding[name].as_str().unwrap();
     format!("{}; {}", field("text"), field("remedy")).replace('\n', "; ")
 }
 
-/// The commands in a text that start, resume or recover topics.
+/// Returns the commands in a text that start, resume or recover topics.
 pub(super) fn remedies_in(text: &str) -> BTreeSet<Remedy> {
     let remedy = |command: &str| {
         let words: Vec<&str> = command.split(' ').take(5).collect();
@@ -225,8 +230,8 @@ pub(super) fn remedies_in_status(verdicts: &[Value]) -> BTreeSet<Remedy> {
         .collect()
 }
 
-/// The message with which a command was rejected. Failing to reach a process or a coordinator does
-/// not count.
+/// Returns the message with which a command was rejected. A timeout does not count, nor does a
+/// failure to reach a truemirror process or the process that coordinates the mirror.
 pub(super) fn refusal(command: &Outcome) -> Option<String> {
     let passes =
         |code: ErrorCode| code.is_coordinator_error() || code == ErrorCode::REQUEST_TIMED_OUT;

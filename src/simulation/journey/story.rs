@@ -45,7 +45,7 @@ impl Story {
         self.text.lock().unwrap().len()
     }
 
-    /// The text that was recorded after the story had this length.
+    /// Returns the text that was recorded after the story had this length.
     pub(super) fn since(&self, length: usize) -> String {
         String::from_utf8_lossy(&self.text.lock().unwrap()[length..]).into_owned()
     }

@@ -43,7 +43,8 @@ impl ExpectedRecords {
 pub(super) struct PlacedRecord {
     pub(super) partition: TopicPartition,
     pub(super) offset: i64,
-    /// `None` for a filler.
+    /// The unique number that the applications give each record. `None` for a placeholder record,
+    /// with which truemirror fills an empty offset.
     number: Option<u64>,
     timestamp: i64,
 }
@@ -79,7 +80,7 @@ impl Snapshot {
         }
     }
 
-    /// The same source, combined with the copy at a later moment.
+    /// Combines the source of this snapshot with the copy of a later one.
     pub(super) fn with_copy_of(self, later: &Self) -> Self {
         let copy = later.copy.clone();
         Self { copy, ..self }
@@ -122,8 +123,9 @@ fn records_of(cluster: &Kafka, prefix: &str) -> Records {
     records
 }
 
-/// The loss during a command. The command may have read each cluster at any moment of its run, so
-/// its upper bound must cover `certain`, and its lower bound must not exceed `possible`.
+/// The records that the copy was missing while a command ran. The command may have read each
+/// cluster at any moment of its run. So the upper bound that it states must cover `certain`, and
+/// its lower bound must not exceed `possible`.
 #[derive(Debug)]
 pub(super) struct TrueLoss {
     /// The records that the copy was missing the whole time.
@@ -141,7 +143,7 @@ impl TrueLoss {
         duty: &ExpectedRecords,
         applications: &Applications,
     ) -> Self {
-        // The copy has not lost a record that its own retention or cleaner has removed.
+        // A record that retention or compaction has removed does not count as lost.
         let is_needed = |record: &PlacedRecord| {
             let number = record.number;
             duty.has_record(record) && number.is_some_and(|number| !applications.is_expired(number))
@@ -153,7 +155,8 @@ impl TrueLoss {
             after.source.contains_key(record) && was_never_copied(record) && is_needed(record)
         });
 
-        // A copy that was created again has lacked all records in between.
+        // If the copy's topic was deleted and recreated between the snapshots, it was missing all
+        // of its records for a while.
         let was_always_copied = |record: &PlacedRecord| {
             let both = before.copy.get(record).zip(after.copy.get(record));
             both.is_some_and(|(first, last)| first.topic_id == last.topic_id)
@@ -189,8 +192,9 @@ impl TrueLoss {
         self.possible.len() + self.fleeting
     }
 
-    /// The time from the oldest to the newest record that is certainly missing. The records of
-    /// transactions do not count: the source has them only from their commit on.
+    /// Returns the time from the oldest to the newest record that is certainly missing.
+    /// Transactional records do not count, because they become available only at their commit,
+    /// which is later than their timestamps.
     pub(super) fn least_time(&self, applications: &Applications) -> Duration {
         let is_plain = |record: &&PlacedRecord| {
             let number = record.number;

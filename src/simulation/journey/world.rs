@@ -19,7 +19,7 @@ use crate::chance::{below, chance, millis_below, offset_between, one_of};
 use crate::kafka::log::Log;
 use crate::kafka::{Cleaner, Configs, Kafka, State};
 
-/// Each cluster draws its number of brokers from these.
+/// Each cluster picks its number of brokers at random from these.
 const BROKERS: [i32; 5] = [1, 1, 1, 2, 3];
 
 /// Phrases in the event log (the *story*) that mark events which can make a command fail.
@@ -35,16 +35,16 @@ const DISTURBANCES: [&str; 5] = [
 /// The events that may happen now, besides the work of the applications.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Events {
-    /// None, and the applications wait too.
+    /// No events happen, and the applications pause too.
     None,
-    /// Kills of truemirror and of single brokers, and elections. The logs change only at their
-    /// ends.
+    /// Kills of truemirror and of single brokers, and elections. No records are removed.
     Kills,
-    /// Also retention, compaction, new topics and partitions, and resets of groups.
+    /// Like `Kills`, plus retention, compaction, new topics and partitions, and resets of groups.
     All,
 }
 
-/// A record that a source has lost while a copy had it.
+/// A record that a cluster has lost with the end of its log, while a mirrored copy may still have
+/// it.
 #[derive(Debug)]
 struct DroppedRecord {
     partition: TopicPartition,
@@ -57,7 +57,8 @@ pub(super) struct World {
     pub(super) clusters: Vec<Kafka>,
     /// A ring: each mirror copies the cluster with its index to the next cluster.
     pub(super) mirrors: Vec<RefCell<Deployment>>,
-    /// Another team's mirror into the second cluster, with the same group and state topic.
+    /// Another team's mirror into the second cluster. Its processes join the same Kafka group as
+    /// those of the first mirror, and store their state in the same topic.
     pub(super) neighbour: Option<RefCell<Deployment>>,
     pub(super) applications: RefCell<Applications>,
     pub(super) events: Cell<Events>,
@@ -72,7 +73,8 @@ pub(super) struct World {
 }
 
 impl World {
-    /// With `has_pair` there are two clusters, and their mirrors are a pair.
+    /// Creates a world with random settings. With `has_pair` there are exactly two clusters, and
+    /// their two mirrors are configured as each other's opposite direction.
     pub(super) fn new(story: Story, has_pair: bool) -> Self {
         let has_third_cluster = !has_pair && chance(20);
         let names = &["a", "b", "c"][..if has_third_cluster { 3 } else { 2 }];
@@ -118,7 +120,9 @@ impl World {
                 ..settings
             };
             let mut neighbour = Deployment::new(&clusters[0], &clusters[1], settings, 7_100);
-            // Mirrors of two deployments cannot share a state partition.
+            // Each mirror stores its state in one partition of the state topic, chosen by its name.
+            // Mirrors of two deployments cannot share that partition, so find a name that maps to
+            // another one.
             let mut names = (0..).map(|number| format!("team-{number}"));
             let is_apart = |name: &String| {
                 of_mirror(name, STATE_PARTITIONS) != of_mirror(&neighbour.name, STATE_PARTITIONS)
@@ -133,7 +137,8 @@ impl World {
             mirrors: mirrors.collect(),
             applications: RefCell::new(Applications::new(clusters[0].clone())),
             clusters,
-            // No topic exists before the operator begins.
+            // Events stay off until the operator has started the applications, because no topic
+            // exists yet.
             events: Cell::new(Events::None),
             may_grow: Cell::new(true),
             story,
@@ -142,9 +147,10 @@ impl World {
             dropped: RefCell::default(),
         };
 
-        // A mirror reads the history of its two clusters only. If records have passed a third
-        // cluster, and retention has made the logs begin at different offsets, nothing proves that
-        // the logs belong together. The runbook asks for a policy that repairs such a topic.
+        // A mirror reads the stored mirroring history of its own two clusters only. If records have
+        // passed through a third cluster, and retention has made the logs begin at different
+        // offsets, nothing proves that the logs belong together. The topic then counts as diverged,
+        // so the runbook asks for an `on_divergence` policy that repairs it instead of failing.
         if names.len() > 2 && world.has_retention() && settings.on_divergence == "fail" {
             settings.on_divergence = "recreate";
             for mirror in &world.mirrors {
@@ -164,7 +170,8 @@ impl World {
         world
     }
 
-    /// Two clusters whose mirrors fill with `method`. The second cluster has this `cleaner`.
+    /// Creates two clusters whose mirrors use `method` to fill offsets that have no record.
+    /// `cleaner` is the state of the second cluster's log cleaner.
     pub(super) fn with_fills(story: Story, method: &'static str, cleaner: Cleaner) -> Self {
         let clusters = vec![
             Kafka::new("a", 9_092, one_of(&BROKERS)),
@@ -283,8 +290,8 @@ impl World {
         }
     }
 
-    /// Retention or the cleaner changes a log. The records that go are nobody's fault, unless the
-    /// topic guarantees them.
+    /// Applies `shrink`, a run of retention or of the log cleaner, to a log. The removed records do
+    /// not count as lost, unless the topic's `min.compaction.lag.ms` guarantees them.
     pub(super) fn shrink(
         &self,
         cluster: &Kafka,
@@ -338,8 +345,8 @@ impl World {
         }
     }
 
-    /// Retention, the cleaner or the applications remove records of any cluster, as far as the
-    /// configs in force allow it.
+    /// Lets retention, the log cleaner or the applications remove records of a random cluster, as
+    /// far as the effective topic configs allow it.
     fn remove_records(&self) {
         let partition = one_of(&self.applications.borrow().partitions());
         let copies: Vec<Vec<Record>> = self
@@ -423,7 +430,7 @@ impl World {
         Some(removed)
     }
 
-    /// The committed records of all topics of all clusters.
+    /// Returns the committed records of all topics of all clusters.
     pub(super) fn records(&self) -> Numbers {
         let of_cluster = |cluster: &Kafka| {
             let state = cluster.state();
@@ -439,7 +446,8 @@ impl World {
         self.clusters.iter().flat_map(of_cluster).collect()
     }
 
-    /// A cluster moves the records of a topic to tiered storage. True if the topic allows it.
+    /// Moves the records of a random topic to tiered storage. Returns false if the topic does not
+    /// allow it.
     pub(super) fn upload(&self, cluster: &Kafka) -> bool {
         let name = one_of(&self.applications.borrow().partitions()).topic;
         let mut state = cluster.state();
@@ -459,7 +467,7 @@ impl World {
         true
     }
 
-    /// Damages a cluster. Records of which it had the only copy are nobody's fault.
+    /// Damages a cluster. Records that only this cluster had are not counted as lost by truemirror.
     fn damage(&self, cluster: &Kafka, damage: impl FnOnce(&mut State)) {
         let before = self.records();
         cluster.change(damage);
@@ -468,8 +476,8 @@ impl World {
             .expire(&before - &self.records());
     }
 
-    /// A partition loses the end of its log, or all of it. Its groups notice that by the leader
-    /// epoch, and go back.
+    /// Makes a random partition lose the end of its log, or all of it. Its groups notice that by
+    /// the leader epoch, and rewind to the new end.
     pub(super) fn lose_tail(&self, cluster: &Kafka) {
         let partition = one_of(&self.applications.borrow().partitions());
 
@@ -500,9 +508,9 @@ impl World {
                 (end - 3).max(start),
             ]));
 
-            // A known limit (docs/internals/design.md): a fetch does not show that a mirrored
-            // transaction has lost its commit marker after the end of the copy. So the records of
-            // this transaction are removed too.
+            // Avoid a known limit of truemirror. If the source loses only the commit marker of a
+            // transaction that is already mirrored, and the marker was beyond the end of the copy,
+            // no fetch reveals the loss. So the records of such a transaction are removed too.
             while copied_end <= stored.log.end()
                 && let Some(offset) = first_undone(&before, &stored.log)
             {
@@ -541,7 +549,7 @@ impl World {
         });
     }
 
-    /// A cluster loses all topics and groups, and keeps its id.
+    /// Makes a cluster lose all topics and groups. It keeps its cluster id.
     pub(super) fn wipe(&self, cluster: &Kafka) {
         self.damage(cluster, |state| {
             info!(cluster = state.name, "a cluster loses all of its data");
@@ -551,8 +559,9 @@ impl World {
     }
 }
 
-/// The records that only `copy` has, if all of them lie in holes of a `log` that was cleaned up to
-/// `end`. No comparison can tell them from records that the cleaner has removed.
+/// Returns the records that only `copy` has, if `log` has no record at any of their offsets and was
+/// compacted up to `end` beyond them. No comparison of the logs can tell these records from ones
+/// that the log cleaner has removed. Otherwise returns nothing.
 fn seemingly_cleaned(copy: &[Record], log: &Log, end: i64) -> Numbers {
     let kept = log.committed();
     let kept: BTreeMap<_, _> = kept
@@ -571,8 +580,8 @@ fn seemingly_cleaned(copy: &[Record], log: &Log, end: i64) -> Numbers {
     }
 }
 
-/// The offset of the first record that was committed `before`, and whose transaction is open again
-/// in `log`.
+/// Returns the offset of the first record that was committed `before`, and whose transaction is
+/// open again in `log`.
 fn first_undone(before: &[Record], log: &Log) -> Option<i64> {
     let kept = numbers(log);
     let mut left = before
@@ -582,7 +591,7 @@ fn first_undone(before: &[Record], log: &Log) -> Option<i64> {
     undone.map(|record| record.offset)
 }
 
-/// The transaction coordinator aborts the transactions of producers that are gone.
+/// Aborts all open transactions, as the transaction coordinator does when their producers are gone.
 pub(super) fn abort_open_transactions(state: &mut State) {
     let now = state.now_ms();
     let partitions = state

@@ -25,7 +25,7 @@ pub(crate) const TRUEMIRROR: &str = "User:truemirror";
 /// The principal of the applications.
 pub(crate) const APPLICATIONS: &str = "User:applications";
 
-/// In a filter: each type, operation or permission.
+/// In an ACL filter, matches any resource type, pattern type, operation or permission.
 const ANY: i8 = 1;
 
 fn rule(new: &AclCreation) -> AclRule {
@@ -57,7 +57,7 @@ fn is_selected(rule: &AclRule, filter: &DeleteAclsFilter) -> bool {
 }
 
 impl State {
-    /// Turns the authorizer on, and allows truemirror and the applications their work.
+    /// Turns the authorizer on, and adds the ACLs that truemirror and the applications need.
     pub(crate) fn add_authorizer(&mut self) {
         let allow = |principal: &str, resource_type, name: &str, pattern_type| AclRule {
             resource_type,

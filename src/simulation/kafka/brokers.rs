@@ -41,10 +41,11 @@ pub(crate) struct Faults {
     pub(crate) slow_followers: usize,
     /// A batch is denied for lack of a permission.
     pub(crate) denied_batches: usize,
-    /// Control records are written, and the connection is closed seconds later without a response.
+    /// A WriteTxnMarkers request is carried out, and the connection is closed seconds later without
+    /// a response.
     pub(crate) unconfirmed_markers: usize,
-    /// While the request waits, the leader is deposed, loses its records above the high watermark,
-    /// and is elected again.
+    /// A request is delayed while the leader is deposed, loses its records above the high
+    /// watermark, and is elected again.
     pub(crate) deposed_leaders: usize,
 }
 
@@ -64,13 +65,13 @@ impl State {
             .is_some_and(|is_up| !*is_up.borrow())
     }
 
-    /// The connections of the broker break, and the controller fences it at once.
+    /// Stops a broker. Its connections break, and the controller fences it at once.
     pub(crate) fn stop_broker(&mut self, id: i32) {
         self.brokers[&id].send_replace(false);
         self.settle_partitions();
     }
 
-    /// All brokers resume, and catch up immediately.
+    /// Resumes all stopped or frozen brokers. They catch up immediately.
     pub(crate) fn start_brokers(&mut self) {
         self.frozen = None;
         for is_up in self.brokers.values() {
@@ -99,8 +100,8 @@ impl Kafka {
         }
     }
 
-    /// From now on, the followers of the present partitions catch up a moment after each append.
-    /// Otherwise they do so at once.
+    /// Makes the followers of the existing partitions catch up a moment after each append. By
+    /// default they do so at once.
     pub(crate) fn delay_followers(&self) {
         let replicate = |state: &mut State| {
             state
@@ -128,8 +129,8 @@ impl Kafka {
         });
     }
 
-    /// True once the logs are replicated up to their present ends; false if that takes too long, or
-    /// after an election.
+    /// Waits until the logs are replicated up to their present ends. Returns false after a timeout
+    /// or an election.
     pub(super) async fn wait_until_replicated(&self, timeout_ms: i32) -> bool {
         let ends: Vec<_> = self
             .state()

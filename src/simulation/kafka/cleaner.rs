@@ -11,12 +11,12 @@ pub(crate) enum Cleaner {
     On,
     /// `log.cleaner.enable=false`.
     Off,
-    /// The settings say that it is on, and its thread has died.
+    /// The broker configs say that the cleaner is on, but its thread has died.
     Stuck,
 }
 
 impl State {
-    /// Must come before the first topic.
+    /// Gives the cluster a log cleaner. Must be called before the first topic is created.
     pub(crate) fn add_cleaner(&mut self, cleaner: Cleaner) {
         self.cleaner = Some(cleaner);
         self.defaults.extend(configs([
@@ -48,7 +48,8 @@ impl State {
         }
     }
 
-    /// The earliest time of the records that `min.compaction.lag.ms` keeps from the cleaner.
+    /// Returns the timestamp from which records are too young to be compacted, according to
+    /// `min.compaction.lag.ms`.
     pub(crate) fn young(&self, topic: &str) -> i64 {
         let lag_ms: i64 = self.config(topic, "min.compaction.lag.ms").parse().unwrap();
         match lag_ms {
@@ -57,8 +58,9 @@ impl State {
         }
     }
 
-    /// True if the configs make the cleaner work on a partition at once. With the usual dirty
-    /// ratio, the time of a pass is unknown.
+    /// True if the configs make the cleaner work on a partition at once, which needs
+    /// `min.cleanable.dirty.ratio=0`. With the default ratio, nobody can predict when the cleaner
+    /// runs.
     pub(crate) fn is_to_be_cleaned(&mut self, partition: &TopicPartition) -> bool {
         let topic = &*partition.topic;
         if !self.topics.contains_key(topic) {
@@ -76,8 +78,10 @@ impl State {
             && is_zero("min.cleanable.dirty.ratio")
     }
 
-    /// True if a random cleaner pass over any part of this log is allowed. Records without a key
-    /// are never removed at random, because mirroring cannot wait for that.
+    /// True if the simulation may compact any part of this log at a random time. It never does
+    /// while the log has records without a key. truemirror writes those to fill empty offsets and
+    /// waits for the cleaner to remove them, so it must cause that pass itself, not depend on a
+    /// random one.
     pub(crate) fn may_compact(&mut self, topic: &str, index: i32) -> bool {
         match self.cleaner {
             None => true,

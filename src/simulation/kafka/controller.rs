@@ -74,7 +74,7 @@ impl State {
         }
     }
 
-    /// Each partition gets another leader.
+    /// Elects another leader for each partition.
     pub(crate) fn elect_others(&mut self) {
         let electorate = self.electorate();
         self.partitions()
@@ -235,7 +235,7 @@ impl State {
         ElectLeadersResponse::default()
     }
 
-    /// The guest is in sync when it fetches at the end of a log.
+    /// Adds the guest to the ISR of each partition that it fetches at the log end offset.
     pub(super) fn guest_follows(&mut self, broker: i32, request: &FetchRequest) {
         let guest = self.guest.as_ref().filter(|guest| !guest.is_fenced);
         let Some(id) = guest.map(|guest| guest.id) else {
@@ -260,7 +260,8 @@ impl State {
 }
 
 impl Kafka {
-    /// Fetches from the guest while it leads, and fences it when its session ends.
+    /// Runs forever for one broker: fetches from the guest while the guest leads partitions, and
+    /// fences the guest when its session expires.
     pub(super) async fn follow_guest(&self, broker: i32) {
         loop {
             let unfenced = |state: &mut State| {

@@ -11,7 +11,7 @@ use crate::chance::one_of;
 
 pub(crate) type Configs = BTreeMap<String, String>;
 
-/// `ConfigSource`.
+/// Values of Kafka's `ConfigSource`: a config that is set on the topic, and a default.
 pub(super) const OWN: i8 = 1;
 pub(super) const DEFAULT: i8 = 5;
 
@@ -55,7 +55,7 @@ impl State {
         self.has_log_retention_ms = matches!(retention, LogRetention::Ms(_));
     }
 
-    /// Real clusters never have the same defaults.
+    /// Picks random broker defaults, because two real clusters never have the same ones.
     pub(crate) fn choose_random_defaults(&mut self) {
         self.set_log_retention(one_of(&[
             LogRetention::Hours(168),
@@ -78,7 +78,7 @@ impl State {
         self.auto_created_partitions = one_of(&[None, Some(1), Some(3)]);
     }
 
-    /// The synonyms of a config, for a topic with these `own` values.
+    /// Returns the synonyms of a config, for a topic whose explicitly set configs are `own`.
     pub(super) fn synonyms(&self, key: &str, own: &Configs) -> Vec<DescribeConfigsSynonym> {
         let synonym = |name: &str, value: &str, source| {
             DescribeConfigsSynonym::default()
@@ -93,7 +93,8 @@ impl State {
         of_topic.into_iter().chain(of_broker).collect()
     }
 
-    /// Kafka reports no synonym for a default in hours or minutes, including its built-in ones.
+    /// Returns the broker config that DescribeConfigs names as the synonym of a topic config. Kafka
+    /// names none for a default in hours or minutes, including its built-in ones.
     fn reported_broker_key(&self, key: &str) -> Option<String> {
         match key {
             "retention.ms" if !self.has_log_retention_ms => None,

@@ -85,7 +85,8 @@ impl State {
         }
     }
 
-    /// The log of a partition whose leader and end have not changed since the request.
+    /// Returns the follower's log, unless its leader epoch or its end has changed since `sent` was
+    /// requested.
     fn followed(&mut self, broker: i32, topic: &str, sent: &FetchPartition) -> Option<&mut Log> {
         let partition = self.partition(topic, sent.partition).ok()?;
         let is_current = partition.epoch == sent.current_leader_epoch
@@ -93,7 +94,8 @@ impl State {
         is_current.then_some(partition.log_at(broker))
     }
 
-    /// Returns the partitions whose offsets are out of range.
+    /// Applies the guest's fetch response to the follower's logs. Returns the partitions whose
+    /// fetch offsets are out of range.
     fn take_as_follower(
         &mut self,
         broker: i32,
@@ -124,7 +126,8 @@ impl State {
         out_of_range
     }
 
-    /// Kafka's `getOffsetTruncationState`.
+    /// Truncates the follower's log after a diverging epoch, as Kafka's `getOffsetTruncationState`
+    /// does.
     fn truncate_as_follower(
         &mut self,
         broker: i32,
@@ -153,7 +156,8 @@ impl State {
         self.changes += 1;
     }
 
-    /// A real follower silently accepts nearly anything, and is then corrupt. This one checks.
+    /// Appends the fetched batches. A real follower silently accepts nearly anything, and is then
+    /// corrupt. This one panics if the guest serves something invalid.
     fn append_as_follower(
         &mut self,
         broker: i32,
@@ -206,7 +210,8 @@ impl State {
     }
 }
 
-/// Kafka's `fetchOffsetAndTruncate` asks for the leader's end first.
+/// Returns the guest's log start offset. Like Kafka's `fetchOffsetAndTruncate`, it asks for the
+/// leader's log end offset first.
 async fn start_of_guest(
     broker: i32,
     port: u16,

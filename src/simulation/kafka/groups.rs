@@ -47,17 +47,17 @@ pub(crate) struct Group {
     pub(crate) unstable: BTreeSet<TopicPartition>,
     /// The group is of the type `streams` (KIP-1071).
     pub(crate) is_streams: bool,
-    /// An application consumes, so that nobody else may commit.
+    /// The group has an active consumer, so offset commits from outside the group are rejected.
     pub(crate) has_consumers: bool,
     /// The topics to which that application subscribes.
     pub(crate) subscription: Vec<Arc<str>>,
     /// Its partition of `__consumer_offsets` has no leader, so no broker lists the group.
     pub(crate) has_lost_coordinator: bool,
-    /// By instance id.
+    /// The members, by `group.instance.id`.
     members: BTreeMap<Arc<str>, Member>,
     generation: i32,
     is_rebalancing: bool,
-    /// By member id. `None` until the leader of this generation has sent them.
+    /// The assignments, by member id. `None` until the leader of this generation has sent them.
     assignments: Option<BTreeMap<Arc<str>, Bytes>>,
 }
 
@@ -79,8 +79,8 @@ impl Group {
         }
     }
 
-    /// Removes members without a session, and begins the next generation when all others have
-    /// joined.
+    /// Removes members whose session has expired, and begins the next generation when all others
+    /// have joined.
     fn advance(&mut self) {
         let before = self.members.len();
         let waits = self.is_rebalancing;
@@ -102,7 +102,7 @@ impl Group {
         }
     }
 
-    /// Notes a request of a member.
+    /// Checks the identity of the member that sent a request, and renews its session.
     fn contact(&mut self, instance: Option<&Arc<str>>, id: &str) -> Result<(), ErrorCode> {
         self.advance();
         match self.members.get_mut(instance.unwrap()) {
@@ -125,7 +125,7 @@ impl Group {
         }
     }
 
-    /// Returns the member id.
+    /// Adds a member or lets it rejoin, and starts a rebalance. Returns the member id.
     fn join(&mut self, request: &JoinGroupRequest) -> Result<Arc<str>, ErrorCode> {
         let instance = request.group_instance_id.as_ref();
         let id: Arc<str> = if request.member_id.is_empty() {
@@ -147,7 +147,8 @@ impl Group {
         Ok(id)
     }
 
-    /// The response to a member that joined after `generation`; `None` while it must wait.
+    /// Returns the JoinGroup response for a member that sent its request during `generation`, or
+    /// `None` until the next generation has begun.
     fn joined(
         &mut self,
         request: &JoinGroupRequest,
@@ -180,7 +181,8 @@ impl Group {
         }))
     }
 
-    /// The assignment of a member; `None` while the leader has not sent it.
+    /// Handles SyncGroup. Returns the member's assignment, or `None` while the leader has not sent
+    /// it.
     fn sync(&mut self, request: &SyncGroupRequest) -> Result<Option<Bytes>, ErrorCode> {
         self.contact(request.group_instance_id.as_ref(), &request.member_id)?;
         self.is_stable_in(request.generation_id)?;
@@ -211,7 +213,8 @@ impl Group {
 }
 
 impl Kafka {
-    /// Repeats `look` until it has an outcome, and wakes the other members then.
+    /// Repeats `look` until it returns a value or an error, and then wakes the other waiting
+    /// members.
     async fn await_group<T>(
         &self,
         id: &Arc<str>,

@@ -11,7 +11,7 @@ use truemirror_wire::encode::{BatchOptions, encode_batch};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::{Record, Records};
 
-/// Batches of a producer that a broker recognises when they come again.
+/// How many of a producer's last batches a broker remembers, to detect duplicates.
 const WINDOW: usize = 5;
 
 /// A segment with this many batches is full.
@@ -26,7 +26,8 @@ pub(crate) struct Producer {
     window: Vec<BatchHeader>,
     /// The first offset of its open transaction.
     pub(crate) open_from: Option<i64>,
-    /// The log has lost the marker of the open transaction. Its coordinator has ended it long ago.
+    /// The log has lost the marker of the open transaction, which the transaction coordinator ended
+    /// long ago.
     pub(crate) is_hanging: bool,
 }
 
@@ -39,7 +40,8 @@ impl Producer {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
-    /// The high watermark, unless followers catch up at once.
+    /// The high watermark. `None` if followers catch up at once, so that it equals the log end
+    /// offset.
     replicated_end: Option<i64>,
     /// The batches that were removed from the start.
     removed: Vec<RawBatch>,
@@ -48,8 +50,8 @@ pub(crate) struct Log {
     end: i64,
     /// The first offset of each leader epoch.
     epochs: Vec<(LeaderEpoch, i64)>,
-    /// Each batch that was appended, and whether it aborts. A truncation rebuilds the producers
-    /// from them.
+    /// Each batch that was appended, and whether it is an abort marker. A truncation rebuilds the
+    /// producer state from them.
     appended: Vec<(BatchHeader, bool)>,
     producers: BTreeMap<ProducerId, Producer>,
     /// Aborted transactions, from their first offset to their control record.
@@ -62,7 +64,8 @@ pub(crate) struct Log {
     rolls: BTreeSet<i64>,
     /// The batches of the first segment that lie below the start.
     trimmed: Vec<BatchHeader>,
-    /// The cluster's own retention or applications have removed the records below this offset.
+    /// The cluster's own retention or its applications have removed the records below this offset.
+    /// Deletions by truemirror do not count.
     pub(crate) expired_end: i64,
     /// The cleaner has passed the closed segments below this offset.
     cleaned_end: i64,
@@ -91,7 +94,8 @@ impl Log {
         self.replicated_end.unwrap_or(self.end)
     }
 
-    /// The followers catch up, and later appends wait for the next call.
+    /// Raises the high watermark to the log end offset. Later appends stay above it until the next
+    /// call.
     pub(crate) fn replicate(&mut self) {
         self.replicated_end = Some(self.end);
     }
@@ -104,8 +108,8 @@ impl Log {
         }
     }
 
-    /// The records by their offsets as if none had been removed from the start, without aborted
-    /// transactions.
+    /// Returns the records by offset, including those already deleted from the start of the log.
+    /// Control records and aborted transactions are left out.
     pub(crate) fn visible(&self) -> BTreeMap<i64, Record> {
         let is_hidden =
             |header: &BatchHeader| header.has(BatchHeader::CONTROL) || self.is_aborted(header);
@@ -151,7 +155,8 @@ impl Log {
         Some((floor, self.epochs[higher].1))
     }
 
-    /// Whole batches with these offsets, at least one, and the offset after them.
+    /// Returns the whole batches that cover these offsets, up to `max_bytes` but at least one, and
+    /// the offset after them.
     pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize) -> (Bytes, i64) {
         let mut bytes = BytesMut::new();
         let mut end = offsets.start;
@@ -305,7 +310,8 @@ impl Log {
         self.batches.push(batch);
     }
 
-    /// Takes a batch with its offsets and its leader epoch. A follower checks no sequence.
+    /// Appends a batch that keeps its own offsets and leader epoch. A follower checks no sequence
+    /// numbers.
     pub(crate) fn append_as_follower(&mut self, batch: RawBatch) {
         let epoch = batch.header.partition_leader_epoch;
         if epoch != self.last_epoch() {
@@ -325,7 +331,8 @@ impl Log {
         };
     }
 
-    /// Passes offsets whose records are gone by now. A batch or a new start must follow.
+    /// Advances the log end offset, as if records had been written and since removed. The caller
+    /// must then append a batch or raise the log start offset.
     pub(crate) fn skip(&mut self, offsets: i64) {
         self.end += offsets;
     }
@@ -365,7 +372,8 @@ impl Log {
         self.batches[index(self.segment_start(offset))..index(end)].iter()
     }
 
-    /// The first batch on the disk with this time or a later time.
+    /// Returns the first batch on disk whose maximum timestamp is `time` or later. It can lie below
+    /// the log start offset.
     pub(crate) fn batch_at(&self, time: i64) -> Option<&BatchHeader> {
         let mut headers = self
             .trimmed
@@ -374,8 +382,9 @@ impl Log {
         headers.find(|header| header.max_timestamp >= time)
     }
 
-    /// Kafka's `UnifiedLog.searchOffsetInLocalLog`: it searches only the first segment that has
-    /// such a time.
+    /// Looks up the first record at or after `time`. Like Kafka's
+    /// `UnifiedLog.searchOffsetInLocalLog`, it searches only the first segment that has such a
+    /// timestamp.
     pub(crate) fn record_at(&self, time: i64) -> Option<Record> {
         let batches = self.segment(self.batch_at(time)?.base_offset);
         let mut candidates = batches
@@ -384,7 +393,8 @@ impl Log {
         candidates.find(|record| record.timestamp >= time && record.offset >= self.start)
     }
 
-    /// The end of the segments that have no record of this time or a later time.
+    /// Returns the offset at which the leading segments end whose records are all older than
+    /// `time`.
     pub(crate) fn end_before(&self, time: i64) -> i64 {
         self.batch_at(time)
             .map_or(self.end, |young| self.segment_start(young.base_offset))
@@ -478,8 +488,8 @@ impl Log {
         self.rolls.retain(|start| *start < end);
         self.trimmed.retain(|header| header.base_offset < end);
 
-        // The producers are rebuilt from the batches that stay. That would list their aborted
-        // transactions a second time.
+        // The producer state is rebuilt by replaying the remaining batches. That would add their
+        // aborted transactions to `aborted` a second time, so the list is set aside meanwhile.
         let mut aborted = std::mem::take(&mut self.aborted);
         aborted.retain(|(_, offsets)| offsets.end < end);
         let producers_before = std::mem::take(&mut self.producers);
@@ -498,7 +508,8 @@ impl Log {
         }
     }
 
-    /// The highest offset up to `offset` at which the log of a follower can end.
+    /// Returns the highest batch boundary up to `offset`. A follower's log can end only at such a
+    /// boundary.
     pub(crate) fn batch_end(&self, offset: i64) -> i64 {
         let mut ends = self.batches.iter().map(|batch| batch.header.end_offset());
         ends.rfind(|end| *end <= offset).unwrap_or(self.start)
@@ -518,14 +529,15 @@ impl Log {
         self.trimmed.retain(|header| header.base_offset >= first);
     }
 
-    /// Like [`Self::raise_start`], for retention and applications.
+    /// Like [`Self::raise_start`], for a deletion by retention or by applications rather than by
+    /// truemirror.
     pub(crate) fn expire(&mut self, end: i64) {
         self.raise_start(end);
         self.expired_end = self.expired_end.max(end);
     }
 
-    /// One pass of the cleaner over the batches below `end`. Control records go a pass later than
-    /// the records of their transaction.
+    /// Runs one pass of the cleaner over the batches below `end`. Control records are removed one
+    /// pass later than the records of their transaction.
     pub(crate) fn compact(&mut self, end: i64) {
         let end = end.min(self.last_stable());
         let count = self

@@ -60,16 +60,20 @@ pub(crate) enum RecordRemoval {
     Truncated,
 }
 
-/// How a log was advanced past offsets that have no record on the source.
+/// How a log was advanced past offsets that have no record on the source. truemirror must *fill*
+/// such offsets to keep the later ones identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fill {
     /// The log was restarted at the guest's log start offset.
     Jump,
-    /// The guest has served batches with a hole.
+    /// The guest has served batches that leave out offsets, as in a compacted log.
     ServedHole,
-    /// The records of a prefix.
+    /// Empty placeholder records were appended, such as for the offsets below the source's log
+    /// start offset.
     EmptyRecords,
+    /// Placeholder records without a key were appended, for the log cleaner to remove.
     RecordsWithoutKey,
+    /// A transaction marker was appended, which takes up one offset.
     ControlRecord,
 }
 
@@ -86,12 +90,13 @@ pub(crate) struct State {
     auto_created_partitions: Option<usize>,
     /// A policy rejects any change to these configs of an existing topic.
     pub(crate) fixed_configs: BTreeSet<&'static str>,
-    /// Only the brokers have these topic configs, so the controller ignores their removal.
+    /// Topic configs that only the brokers still have. The controller does not know them, so it
+    /// ignores a request to remove them.
     pub(crate) stale_configs: BTreeSet<&'static str>,
     pub(crate) topics: BTreeMap<Arc<str>, Topic>,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     guest: Option<Guest>,
-    /// The broker's clock is behind that of the processes by so much.
+    /// How far the brokers' clock is behind that of the truemirror processes.
     pub(crate) clock_behind_ms: i64,
     /// All nodes accept connections, but never respond.
     pub(crate) is_silent: bool,
@@ -107,7 +112,8 @@ pub(crate) struct State {
     pub(crate) short_fetches: usize,
     /// A new leader lacks the records above the high watermark.
     pub(crate) loses_unreplicated: bool,
-    /// A fetch beyond the end of a log is out of range, whatever its epoch is.
+    /// The brokers have lost their leader epoch history. A fetch beyond the end of a log is then
+    /// out of range, instead of getting a diverging epoch.
     pub(crate) has_lost_epochs: bool,
     /// Topics that truemirror may not create.
     pub(crate) create_denied: BTreeSet<Arc<str>>,
@@ -115,7 +121,7 @@ pub(crate) struct State {
     pub(crate) acls: BTreeSet<AclRule>,
     /// The applications use this cluster, so no mirror may append to their topics.
     pub(crate) has_applications: bool,
-    /// A topic that has received such an append.
+    /// A topic to which a mirror has appended although `has_applications` was set.
     pub(crate) copied_into_use: Option<Arc<str>>,
     /// Control records were appended after offsets that the followers did not have yet.
     pub(crate) has_overlapped: bool,
@@ -164,7 +170,7 @@ impl Kafka {
         kafka
     }
 
-    /// Must not be held across an await.
+    /// Locks the cluster's state. The guard must not be held across an await.
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap()
     }
@@ -261,8 +267,10 @@ fn encoded<R: Request>(header: &RequestHeader, response: &R::Response) -> Bytes 
     frame.copy_to_bytes(frame.len())
 }
 
-/// The requests that the cluster knows, each with its method: of [`State`] if it reads or changes,
-/// of [`Kafka`] if it waits. The methods of `reads_at` and `waits` also get the broker.
+/// Declares the requests that the cluster supports, each with the method that handles it. The
+/// methods of `reads`, `reads_at` and `changes` belong to [`State`]. Those of `waits` are async and
+/// belong to [`Kafka`]. The methods of `reads_at` and `waits` also get the id of the broker that
+/// received the request.
 macro_rules! requests {
     (
         reads { $($read:ty => $reader:ident,)* }

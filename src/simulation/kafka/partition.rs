@@ -1,8 +1,9 @@
 //! The replicas, ISR and leader of a partition in the in-memory Kafka cluster, following the rules
 //! of Kafka's controller.
 //!
-//! Ordinary (*real*) brokers always have their leader's log, so a partition keeps only one. While
-//! truemirror briefly leads it as a *guest* broker, each follower has its own.
+//! The replicas on ordinary (*real*) brokers are always identical to their leader's, so a partition
+//! stores only one log. The exception is while truemirror briefly joins the cluster as a *guest*
+//! broker and leads the partition: then each follower has its own log.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ pub(crate) struct Partition {
     other_logs: BTreeMap<i32, Log>,
     pub(crate) leader: i32,
     pub(super) epoch: LeaderEpoch,
-    /// The real brokers.
+    /// The replicas on real brokers.
     pub(super) real: Vec<i32>,
     pub(super) replicas: Vec<i32>,
     pub(super) isr: Vec<i32>,
@@ -80,7 +81,8 @@ impl Partition {
         }
     }
 
-    /// The next real broker that is in sync leads, or the same broker in a new epoch.
+    /// Elects the next real broker in the ISR. If there is no other, the same broker leads in a new
+    /// epoch.
     pub(super) fn elect_other(&mut self, electorate: &Electorate) {
         if self.has_real_leader() {
             let ring = self
@@ -91,7 +93,8 @@ impl Partition {
             let next = ring.skip(1).find(|id| self.isr.contains(id));
             let next = *next.unwrap();
 
-            // A broker never truncates while it leads. So it is deposed first, in an epoch of its own.
+            // A broker never truncates while it leads. So to lose its unreplicated records, it is
+            // deposed first, in an epoch of its own.
             if next == self.leader && electorate.loses_unreplicated {
                 self.lose_leader();
             }
@@ -99,7 +102,7 @@ impl Partition {
         }
     }
 
-    /// Any live replica leads a partition without a leader.
+    /// Runs an unclean election: if the partition has no leader, the first live replica becomes it.
     pub(super) fn elect_unclean(&mut self, electorate: &Electorate) {
         let first_live = self.replicas.iter().find(|id| electorate.live.contains(id));
         if let Some(id) = first_live
@@ -114,13 +117,13 @@ impl Partition {
         }
     }
 
-    /// The partition stays offline until a broker starts or stops.
+    /// Takes the partition offline. It stays so until a broker starts or stops.
     pub(crate) fn lose_leader(&mut self) {
         self.leader = NO_LEADER;
         self.epoch.0 += 1;
     }
 
-    /// An administrator lowers the replication factor by one.
+    /// Lowers the replication factor by one, as an administrator would.
     pub(crate) fn lose_follower(&mut self) {
         let follower = *self.real.iter().find(|id| **id != self.leader).unwrap();
         for brokers in [&mut self.real, &mut self.replicas, &mut self.isr] {
@@ -136,7 +139,7 @@ impl Partition {
         }
     }
 
-    /// An unclean election: the new leader lacks the offsets from `end` on.
+    /// Simulates an unclean election in which the new leader lacks the offsets from `end` on.
     pub(crate) fn lose_tail(&mut self, end: i64) {
         for log in self.other_logs.values_mut().chain([&mut self.log]) {
             log.truncate(log.batch_end(end));
@@ -147,7 +150,8 @@ impl Partition {
         }
     }
 
-    /// Replicas that are to go stay at the end of the list, until the reassignment completes.
+    /// Starts a reassignment. Replicas that are being removed stay at the end of the list until it
+    /// completes.
     pub(super) fn reassign(&mut self, target: Vec<i32>) {
         let before = std::mem::replace(&mut self.replicas, target.clone());
         self.replicas
@@ -160,8 +164,9 @@ impl Partition {
     pub(super) fn settle(&mut self, electorate: &Electorate) {
         let is_live = |id: &i32| electorate.live.contains(id);
 
-        // Kafka's `PartitionReassignmentReplicas`: new replicas must be in sync, and all replicas
-        // if they become fewer.
+        // As in Kafka's `PartitionReassignmentReplicas`, a reassignment completes once the new
+        // replicas are in sync. If it lowers the replication factor, all remaining replicas must be
+        // in sync.
         let complete = self.reassignment.take_if(|(before, target)| {
             let may_lag = |id| before.contains(id) && target.len() >= before.len();
             target.iter().all(|id| self.isr.contains(id) || may_lag(id))
@@ -184,7 +189,7 @@ impl Partition {
             self.elect(leader, electorate);
         }
 
-        // Only a real leader adds its followers.
+        // Brokers that have returned rejoin the ISR only under a real leader, not under the guest.
         let returned = self
             .real
             .iter()

@@ -26,8 +26,9 @@ use super::log::{Log, only_batch, records};
 use super::{Fill, Kafka, State, TRUEMIRROR};
 use crate::chance::chance;
 
-/// No simulation needs to fill this many offsets with records. A process that tried would keep the
-/// test busy for hours.
+/// truemirror appends placeholder records to fill offsets that have no record on the source. No
+/// simulation needs this many, so the cluster panics at this limit. Otherwise a process that tried
+/// would keep the test busy for hours.
 const MOST_FILLED: i64 = 50_000;
 
 impl Kafka {
@@ -82,7 +83,8 @@ impl Kafka {
         self.change(change)
     }
 
-    /// Waits for the followers. Without them, the successful `results` become timeouts.
+    /// Waits for the followers to catch up. If they do not, the successful `results` become
+    /// timeouts.
     async fn confirm(&self, mut results: Vec<&mut ErrorCode>, timeout_ms: i32) {
         results.retain(|code| code.is_none());
         if !results.is_empty() && !self.wait_until_replicated(timeout_ms).await {
@@ -258,7 +260,7 @@ impl State {
         }
     }
 
-    /// The base offset and the log append time.
+    /// Appends a produced batch. Returns its base offset and its log append time.
     fn append(
         &mut self,
         broker: i32,

@@ -82,8 +82,8 @@ impl State {
         self.topics[name].id
     }
 
-    /// Each broker gets a replica. The first two partitions of a topic have one leader, so they
-    /// share their requests.
+    /// Adds partitions until the topic has `count`, each with a replica on every broker. The first
+    /// two partitions have the same leader, so that clients handle both in the same requests.
     pub(crate) fn add_partitions_up_to(&mut self, name: &str, count: usize) {
         let electorate = self.electorate();
         let first = self.topics.len();
@@ -107,7 +107,7 @@ impl State {
         }
     }
 
-    /// The value in force.
+    /// Returns the effective value of a topic config.
     pub(crate) fn config(&self, topic: &str, key: &str) -> &str {
         let own = self.topics[topic].configs.get(key);
         own.unwrap_or_else(|| &self.defaults[key])

@@ -14,7 +14,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::State;
 
-/// Each producer has a transactional id.
+/// Returns the transactional id of a producer. Every simulated producer has one.
 fn transactional_id(producer: ProducerId) -> TransactionalId {
     text(&format!("application-{}", producer.0))
 }

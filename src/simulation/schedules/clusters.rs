@@ -22,7 +22,7 @@ use crate::kafka::{Configs, Kafka, State};
 
 pub(super) const BROKERS: [i32; 2] = [1, 2];
 
-/// The wall clock of the mirrors.
+/// The wall clock time at which the simulated clusters start.
 const TIME: i64 = 1_700_000_000_000;
 
 pub(super) fn cluster(side: Side, neighbours: usize) -> Kafka {
@@ -36,7 +36,8 @@ pub(super) fn cluster(side: Side, neighbours: usize) -> Kafka {
         state.topics.get_mut("t").unwrap().id = id;
         state.clock_behind_ms = state.now_ms() - TIME;
         state.short_fetches = 25;
-        // A loss at the source would be a divergence.
+        // Only the destination loses unreplicated records in an election. If the source lost
+        // records, the logs would diverge.
         state.loses_unreplicated = side == Side::Destination;
     });
     kafka.delay_followers();
@@ -48,7 +49,7 @@ impl Kafka {
         self.state().topics["t"].id
     }
 
-    /// All brokers fail, and none comes back automatically.
+    /// Stops all brokers. None comes back until `revive` is called.
     pub(super) fn die(&self) {
         self.change(|state| BROKERS.map(|id| state.stop_broker(id)));
     }
@@ -79,7 +80,8 @@ impl State {
 }
 
 impl Log {
-    /// An application writes records at some of the next `count` offsets.
+    /// Appends one batch that spans the next `count` offsets, with a record at each one that
+    /// `is_there` selects.
     pub(super) fn write(
         &mut self,
         count: i64,
@@ -128,8 +130,9 @@ impl Log {
     }
 }
 
-/// A network in which a dead broker has no address. A stop therefore never learns from a rejected
-/// connection that the source is down; the end-to-end journeys cover that case.
+/// A network in which connecting to a dead broker fails as if its name did not resolve. So when
+/// mirroring is stopped, truemirror never learns from a rejected connection that the source is
+/// down. The end-to-end simulations in `journey` cover that case.
 #[derive(Debug)]
 pub(super) struct Network;
 

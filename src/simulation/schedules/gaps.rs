@@ -1,6 +1,7 @@
-//! Fault simulations in which source records expire before they are mirrored, leaving a *gap*. Here
-//! every gap is filled like the offsets before a log's start (a *prefix*): with empty records that
-//! are then deleted. No consumer may see them, even if a leader election hits the fill.
+//! Fault simulations in which source records expire before they are mirrored, leaving a *gap*. To
+//! keep offsets identical, the mirror must *fill* the gap on the destination. Here it always does
+//! so by appending empty records and then deleting them, as it does for the offsets below a log's
+//! start. No consumer may see them, even if a leader election hits the fill.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -14,20 +15,23 @@ use truemirror_domain::side::Side;
 use super::{World, warnings};
 use crate::seeds;
 
-/// The default number of schedules; `TRUEMIRROR_SCHEDULES` overrides it.
+/// The default number of simulation runs (schedules); `TRUEMIRROR_SCHEDULES` overrides it.
 const SCHEDULES: u64 = 300;
 
 /// The longest wait for the start of a fill.
 const BEGIN: Duration = Duration::from_secs(5);
 
-/// Returns the number of elections in the middle of a fill.
+/// Runs one simulation. Returns the number of leader elections that happened in the middle of a
+/// fill.
 async fn schedule(world: &mut World) -> u32 {
     world.heal().await;
     world.exceptions.mirrored_from = Some(world.destination.state().log().end());
 
     let mut elections = 0;
     for _ in 0..world.rng.random_range(1..4) {
-        // A new gap is joined with a recorded gap, which would hide its loss.
+        // `recover` clears the gap that the partition's stored state reports. Otherwise the next
+        // gap would be merged into that one, and the test could not notice if the new gap went
+        // unreported.
         world.recover().await;
         world.leave_gap().await;
         for _ in 0..world.rng.random_range(0..6) {
@@ -45,7 +49,7 @@ async fn schedule(world: &mut World) -> u32 {
 }
 
 impl World {
-    /// Retention overtakes the copy. Ends when the fill begins.
+    /// Lets retention delete source records before they are mirrored. Returns when the fill begins.
     async fn leave_gap(&mut self) {
         if self.chance(50) {
             self.note("the destination's followers are slow");
@@ -64,7 +68,7 @@ impl World {
         }
     }
 
-    /// True for an election in the middle of the fill.
+    /// Injects one random fault. True if it was a leader election in the middle of the fill.
     async fn disturb_fill(&mut self) -> bool {
         let longest = if self.chance(30) { 2_000 } else { 100 };
         self.pause(longest).await;
@@ -87,7 +91,7 @@ impl World {
 }
 
 #[test]
-fn filling_a_gap_leaves_no_empty_record_visible_despite_faults() {
+fn filling_expired_offsets_leaves_no_empty_placeholder_record_visible_despite_faults() {
     let seeds = seeds::from_env("TRUEMIRROR_SCHEDULES", SCHEDULES);
     let is_ordinary = seeds.end - seeds.start >= SCHEDULES;
     let elections = AtomicU32::new(0);

@@ -1,15 +1,16 @@
 //! Runs a mirror against in-memory clusters through many random sequences of events, called
 //! *schedules*. Brokers fail or freeze, leaders move, responses are lost, late or empty, and
 //! retention runs. Processes freeze, die, restart and overlap, and an operator pauses, resumes and
-//! stops. The copy must never differ from what consumers of the source see, and once the faults
-//! end, the partition must reach the state that the operator wants.
+//! stops. The destination (the *copy*) must never differ from what consumers of the source see, and
+//! once the faults end, the partition must reach the state that the operator wants.
 //!
-//! The mirror is the real code, including its Kafka client; only the brokers, the group and the
-//! state topic are models. The clock stands still while there is work to do, so a schedule of
-//! minutes takes milliseconds.
+//! The mirror is the real code, including its Kafka client. Only three things are models: the
+//! brokers, the Kafka group that assigns each partition to one process (its *owner*), and the topic
+//! in which truemirror stores its state. The clock stands still while there is work to do, so a
+//! schedule of minutes takes milliseconds.
 //!
-//! This file has the events, `schedule`, `gaps` and `overlap` their order, and `promises` the
-//! invariants.
+//! This file has the events. `schedule`, `gaps` and `overlap` put them in order, and `promises` has
+//! the invariants.
 
 mod clusters;
 mod gaps;
@@ -48,12 +49,14 @@ struct World {
     states: Arc<States>,
     operator: Handle,
     processes: Vec<Process>,
-    /// The process that the group gives the partition.
+    /// The index of the process to which the group has assigned the partition.
     owner: usize,
-    /// `mirror.fill.threshold`, unless it has its default.
+    /// The value of `mirror.fill.threshold`; `None` for its default.
     threshold: Option<Duration>,
+    /// The ways in which the copy is allowed to differ from the source.
     exceptions: Exceptions,
     begun: Instant,
+    /// The events so far, which are printed if a check fails.
     story: String,
 }
 
@@ -86,7 +89,8 @@ impl World {
         let remembered = operator.remember_mirror(Arc::clone(&mirror), "source".into(), false, 1);
         remembered.await.unwrap();
 
-        // The partition may have been added to a topic that consumers read.
+        // Sometimes the partition counts as added later, to a topic that consumers already read on
+        // the destination.
         let is_added = rng.random_ratio(1, 4);
         let topic = TopicValue {
             first_partitions: Some(i32::from(!is_added)),
@@ -142,7 +146,7 @@ impl World {
         writeln!(self.story, "{at:>7} ms  {words}").unwrap();
     }
 
-    /// An application writes to the source, or ends a transaction.
+    /// Lets an application write to the source, or end a transaction.
     fn write(&mut self) {
         let producer = self
             .chance(40)
@@ -173,7 +177,7 @@ impl World {
         self.note(format!("the source ends at {end}"));
     }
 
-    /// An application writes outside of transactions, and followers have the records at once.
+    /// Writes to the source outside of transactions. The followers have the records at once.
     fn write_plain(&mut self) {
         let count = self.rng.random_range(1..6);
         let end = self.source.change(|state| {
@@ -184,7 +188,7 @@ impl World {
         self.note(format!("the source ends at {end}"));
     }
 
-    /// Retention removes records from the source.
+    /// Lets retention remove a random share of the source's records.
     fn retain(&mut self) {
         let most = self.rng.random_range(0..=100);
         self.remove(most);
@@ -200,12 +204,13 @@ impl World {
         self.note(format!("the source starts at {start}"));
     }
 
-    /// Retention removes records before they are copied.
+    /// Lets retention remove records before they are mirrored. The owner is frozen meanwhile.
     async fn overtake(&mut self, write: fn(&mut Self)) {
         let owner = self.owner;
         self.note(format!("process {owner} is frozen"));
         self.processes[owner].freeze();
-        // A fetch in flight still gets the first records.
+        // Write several times, because a fetch that is already in flight still gets the first
+        // records.
         for _ in 0..3 {
             write(self);
             sleep(Duration::from_millis(70)).await;
@@ -231,7 +236,7 @@ impl World {
         }
     }
 
-    /// Something happens to a cluster.
+    /// Injects a random fault into a cluster, or brings its brokers back.
     fn disturb(&mut self, cluster: &Kafka, side: Side) {
         match self.rng.random_range(0..6) {
             0 => {
@@ -270,7 +275,8 @@ impl World {
         }
     }
 
-    /// Something happens to a process.
+    /// Applies a random event to a process: a restart, a freeze or thaw, lost heartbeats, or a
+    /// rebalance.
     async fn disturb_process(&mut self) {
         let process = self.rng.random_range(0..2);
         match self.rng.random_range(0..7) {
@@ -311,7 +317,7 @@ impl World {
         self.states.is_slow.store(is_slow, Ordering::Relaxed);
     }
 
-    /// The destination denies batches for a while, so the partition fails and is retried.
+    /// Makes the destination deny batches for a while, so that the partition fails and is retried.
     async fn deny(&mut self) {
         self.note("the destination refuses batches");
         self.destination
@@ -329,8 +335,8 @@ impl World {
         self.processes[process].assign(process == self.owner);
     }
 
-    /// The group gives the partition to the other process: once the owner has released it, or when
-    /// the owner's session has ended.
+    /// Reassigns the partition to the other process, once the owner has released it or its session
+    /// has expired.
     async fn hand_over(&mut self) {
         let from = self.owner;
         let to = 1 - self.owner;
@@ -344,14 +350,14 @@ impl World {
         self.rebalance(to);
     }
 
-    /// The next generation of the group has this owner.
+    /// Starts the next generation of the group, in which `owner` has the partition.
     fn rebalance(&mut self, owner: usize) {
         self.states.topic.rebalance();
         self.owner = owner;
         self.processes[owner].assign(true);
     }
 
-    /// The destination's leader is deposed again and again while small transactions are copied.
+    /// Deposes the destination's leader again and again while small transactions are mirrored.
     async fn depose(&mut self) {
         self.note("the destination's leader is deposed and returns");
         self.destination
@@ -368,8 +374,8 @@ impl World {
             .change(|state| state.faults.deposed_leaders = 0);
     }
 
-    /// The owner is frozen for longer than its session. The other process copies and removes
-    /// records meanwhile. The former owner wakes up, and needs some time to join again.
+    /// Freezes the owner for longer than its session. The other process mirrors and deletes records
+    /// meanwhile. The former owner then wakes up, and needs some time to rejoin the group.
     async fn freeze_beyond_session(&mut self) {
         let from = self.owner;
         let to = 1 - self.owner;
@@ -395,6 +401,7 @@ impl World {
         self.thaw(from);
     }
 
+    /// Lets the operator pause, resume or stop the mirroring of the topic.
     async fn order(&mut self, change: TopicChange) {
         self.note(format!("the operator says {change:?}"));
         let mirror = key().mirror;
@@ -407,8 +414,8 @@ impl World {
         }
     }
 
-    /// An operator runs `recover`, which acknowledges missing records and retries a FAILED
-    /// partition.
+    /// Does what an operator's `recover` command does: acknowledges missing records, and retries a
+    /// FAILED partition.
     async fn recover(&mut self) {
         self.note("the operator says recover");
         let recorded = self.recorded();
@@ -427,8 +434,9 @@ impl World {
             .await;
     }
 
-    /// An operator's `recover` overtakes some of the owner's next state writes. If it clears a gap,
-    /// the coordinator rejects the write.
+    /// Runs `recover` while some of the owner's next writes of the partition state are in flight.
+    /// If `recover` clears a reported range of expired records, the owner's write is based on an
+    /// outdated state, and is rejected.
     async fn recover_during_writes(&mut self) {
         for _ in 0..4 {
             let request = timeout(Duration::from_secs(2), self.states.request.notified());
@@ -441,11 +449,12 @@ impl World {
         }
     }
 
-    /// Retention overtakes the copy again and again while gaps are slow to be recorded.
+    /// Lets retention remove unmirrored records again and again, while the state topic is slow to
+    /// store those losses.
     async fn outrun(&mut self) {
         self.slow_down_states(true);
         for _ in 0..3 {
-            // An open transaction would hold retention back.
+            // Write without transactions, because an open one would hold retention back.
             self.overtake(Self::write_plain).await;
             self.pause(800).await;
         }
@@ -510,12 +519,14 @@ impl World {
         self.calm_here();
     }
 
-    /// Identifies the requests to both clusters, and the last state.
+    /// Returns a fingerprint of the run: of the requests to both clusters, and of the partition's
+    /// last state epoch.
     fn digest(&self) -> u64 {
         let state_epoch = self.recorded().state_epoch.unsigned_abs();
         crate::digest::of_requests() ^ u64::from(state_epoch)
     }
 
+    /// Returns the partition's state as it is stored in the state topic.
     fn recorded(&self) -> PartitionValue {
         self.operator.model().partition(&key()).unwrap_or_default()
     }

@@ -1,6 +1,7 @@
 //! Fault simulations for a backlog of small transactions. To catch up faster, the mirror *overlaps*
-//! its appends: it waits only for the leader, not for replication. A batch can then land at a wrong
-//! offset, but only if a leader is deposed and returns, and that must always be reported.
+//! its appends: it sends the next one as soon as the leader has the previous one, without waiting
+//! for replication. A batch can then land at a wrong offset, but only if a leader is deposed and
+//! elected again, and that must always be reported.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,12 +21,13 @@ use super::{World, warnings};
 use crate::kafka::State;
 use crate::seeds;
 
-/// The default number of schedules; `TRUEMIRROR_SCHEDULES` overrides it.
+/// The default number of simulation runs (schedules); `TRUEMIRROR_SCHEDULES` overrides it.
 const SCHEDULES: u64 = 300;
 
 const TRANSACTIONS: usize = 90;
 
-/// Longer than a late response, slow followers and the resume after them.
+/// The time to let the effects of faults play out. It is longer than a late response, slow
+/// followers, and the mirror's check of the destination's log end after them.
 const AFTERMATH: Duration = Duration::from_secs(40);
 
 #[derive(Debug, Default)]
@@ -34,7 +36,7 @@ struct Counts {
     damaged: AtomicU64,
 }
 
-/// The first offset at which a copy differs from its source.
+/// The first offset at which a destination partition differs from its source.
 #[derive(Debug)]
 struct Damage {
     key: MirrorPartition,
@@ -92,7 +94,8 @@ async fn schedule(world: &mut World, counts: &Counts) {
 }
 
 impl World {
-    /// Returns the first offset of the backlog in partition 0.
+    /// Writes many small transactions to each source partition. Returns the first offset of this
+    /// backlog in partition 0.
     fn write_backlog(&mut self) -> i64 {
         self.note("the source gets many small transactions");
         let start = self.source.state().log().end();
@@ -126,7 +129,9 @@ impl World {
         }
     }
 
-    /// Before `backlog_start`, partition 0 may have a prefix or a gap.
+    /// Returns the first difference in each partition. Partition 0 is compared only from
+    /// `backlog_start` on, because it may lack earlier records that expired before they were
+    /// mirrored.
     fn damages(&self, backlog_start: i64) -> Vec<Damage> {
         let source = self.source.state();
         let destination = self.destination.state();
@@ -144,7 +149,9 @@ impl World {
         damages.collect()
     }
 
-    /// The two brokers lead in turn. So the leader of the overlap is back after two elections.
+    /// Asserts that the damage happened only after a deposed leader was elected again. The two
+    /// brokers lead alternately, so the first leader is back after two elections, when leader epoch
+    /// 1 has ended.
     fn a_leader_has_returned(&self, damage: &Damage) {
         let mut state = self.destination.state();
         let log = &state
@@ -171,7 +178,8 @@ impl World {
         );
     }
 
-    /// The stop warns of each damage, and does not count it as copied. A new process does so too.
+    /// Stops mirroring, and asserts that this logs a warning for each damage and does not count the
+    /// damaged offsets as mirrored. That must also hold if the process has just restarted.
     async fn a_stop_names(&mut self, damages: &[Damage]) {
         if self.chance(50) {
             self.restart(self.owner);
@@ -201,7 +209,7 @@ impl World {
 }
 
 #[test]
-fn overlapped_appends_never_corrupt_a_copy_without_reporting_it() {
+fn appends_that_do_not_wait_for_replication_never_corrupt_the_destination_unreported() {
     let seeds = seeds::from_env("TRUEMIRROR_SCHEDULES", SCHEDULES);
     let total = seeds.end - seeds.start;
     let counts = Counts::default();

@@ -1,6 +1,6 @@
-//! One simulated truemirror process for the fault simulations. It runs the real mirror, while the
-//! test controls its group membership: it can assign and revoke the partitions, expire the session,
-//! and freeze the process.
+//! One simulated truemirror process for the fault simulations. It runs the real mirror. The
+//! processes share the partitions through a Kafka group, and the test controls the membership in
+//! it: it can assign and revoke the partitions, expire the session, and freeze the process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,18 +34,19 @@ pub(super) fn key() -> MirrorPartition {
     MirrorPartition::new(&"m".into(), &"t".into(), 0)
 }
 
-/// The state topic, as processes reach it.
+/// A model of the topic in which truemirror stores its state, with the faults on the way to it.
 #[derive(Default)]
 pub(super) struct States {
     pub(super) topic: InMemory,
     /// Requests take seconds, and many fail.
     pub(super) is_slow: AtomicBool,
-    /// A request of a process is on its way.
+    /// Notified whenever a process sends a request to the state topic.
     pub(super) request: Notify,
 }
 
-/// Ends when it is dropped, as after a SIGKILL.
+/// A running process. It ends when it is dropped, as after a SIGKILL.
 pub(super) struct Process {
+    /// Counts the writes that the process sends while it does not own the partition.
     pub(super) witness: Witness,
     partitions: Vec<TopicPartition>,
     states: Arc<States>,
@@ -124,7 +125,8 @@ impl Process {
         round
     }
 
-    /// The group has heard from the process, and tells it whether it owns the partition.
+    /// Simulates a successful contact with the group, which tells the process whether it owns the
+    /// partition.
     pub(super) fn assign(&self, is_owner: bool) {
         if is_owner {
             self.witness.set_owner(true);
@@ -143,13 +145,13 @@ impl Process {
         });
     }
 
-    /// Heartbeats get no response until the next [`Process::assign`], so the process may not make
-    /// decisions.
+    /// Leaves heartbeats unanswered until the next [`Process::assign`]. The process then cannot be
+    /// sure that it still owns the partition, so it must not make decisions.
     pub(super) fn lose_lease(&self) {
         self.group.set_contact(false);
     }
 
-    /// The session ends. The process learns this only from the next [`Process::assign`].
+    /// Expires the session. The process learns this only from the next [`Process::assign`].
     pub(super) fn expire(&self) {
         self.lose_lease();
         self.has_expired.store(true, Ordering::Relaxed);
@@ -165,7 +167,8 @@ impl Process {
         }
     }
 
-    /// Asks the owner to release the partition. False if its session has to end first.
+    /// Asks the process to release the partition. Returns false if it does not do so in time, in
+    /// which case its session expires.
     pub(super) async fn release(&self) -> bool {
         self.revoke();
         let begun = Instant::now();
@@ -183,7 +186,7 @@ impl Process {
         true
     }
 
-    /// The group takes the partition away and gives it back before it was released.
+    /// Revokes the partition, and assigns it again after `pause` without waiting for its release.
     pub(super) async fn revoke_and_return(&self, pause: Duration) {
         self.revoke();
         sleep(pause).await;
@@ -211,7 +214,7 @@ fn cluster(side: Side, kafka: &Kafka, connector: Arc<dyn Connect>) -> Cluster {
     cluster
 }
 
-/// As `sync` does at every refresh.
+/// Refreshes the source's metadata every second. In a real process, the topic sync job does that.
 async fn refresh_metadata(source: Cluster, contact: Arc<Contact>) {
     loop {
         match source.refresh(Topics::Named(vec!["t".into()])).await {

@@ -1,6 +1,11 @@
-//! The invariants that the fault simulations of one mirror check. The copy has exactly the records
-//! that consumers of the source see, at the same offsets. The partition reaches its desired state
-//! once the faults end. Only its owning process writes to it, and any loss is logged.
+//! The invariants that the fault simulations of one mirror check. The destination (the *copy*) has
+//! exactly the records that consumers of the source see, at the same offsets. The partition reaches
+//! its desired state once the faults end. Only the process to which it is assigned writes to it,
+//! and any loss is logged.
+//!
+//! The *prefix* is the offsets below the source's first log start offset, and a *gap* is records
+//! that expired before they were mirrored. truemirror can fill both with empty records, which it
+//! then deletes. A *stop* ends mirroring and makes the topic writable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,18 +25,20 @@ const SETTLED: Duration = Duration::from_secs(600);
 /// The only reasons for which the copy may differ from the source.
 #[derive(Default)]
 pub(super) struct Exceptions {
-    /// The source's log started here when the mirror began.
+    /// The end of the prefix: the source's log start offset when mirroring began.
     pub(super) prefix_end: i64,
-    /// The stop came before the first MIRRORING. If the stop is disturbed, the prefix can stay, as
-    /// `docs/reference/mirroring.md` says.
+    /// True if the stop came before the partition was first MIRRORING. If a fault disturbs such a
+    /// stop, the empty records of the prefix can remain.
     pub(super) may_keep_prefix: bool,
-    /// The copy was MIRRORING when it ended here, so later empty records belong to gaps.
+    /// The copy's log end offset at a time when it was MIRRORING. Empty records after it belong to
+    /// gaps, not to the prefix.
     pub(super) mirrored_from: Option<i64>,
     /// Gaps that an operator has seen and cleared.
     pub(super) noted_gaps: Vec<(i64, i64)>,
-    /// A stop cannot get the last records. It may write control records from this offset on.
+    /// Set if a stop is not expected to mirror the source's last records. From this offset on, the
+    /// copy may lack records, or have control records in their place.
     pub(super) given_up_from: Option<i64>,
-    /// Records that the source has shown, and then lost.
+    /// Records that the source has served to consumers, and then lost.
     pub(super) lost_tail: BTreeMap<i64, Record>,
 }
 
@@ -46,7 +53,8 @@ impl World {
             })
     }
 
-    /// The difference between the partition and the wanted state, in words.
+    /// Describes how the partition differs from the `desired` state. Returns `None` if it has
+    /// reached it.
     fn lacks(&self, desired: PartitionState) -> Option<String> {
         let desired = match desired {
             PartitionState::Mirroring if self.has_diverged() => PartitionState::Failed,
@@ -74,11 +82,11 @@ impl World {
 
         let more = to.high_watermark() - from.end();
         let is_whole = match desired {
-            // A pause begins wherever the copy is.
+            // A pause takes effect at whatever offset the copy has reached.
             PartitionState::Paused => true,
             PartitionState::Failed => recorded.has_failed_for_good(),
-            // Each process that works on a stop may leave a control record after the mirrored
-            // records.
+            // The copy may be longer than the source, because each process that works on a stop may
+            // append a control record after the mirrored records.
             PartitionState::Stopped => {
                 to.high_watermark() >= self.exceptions.given_up_from.unwrap_or_else(|| from.end())
             }
@@ -90,8 +98,8 @@ impl World {
         (!is_whole).then(|| format!("the source has {from:?}, the copy {to:?}"))
     }
 
-    /// The partition reaches the wanted state. A diverged copy becomes FAILED in place of
-    /// MIRRORING.
+    /// Waits until the partition reaches the desired state, and checks the invariants. A diverged
+    /// copy must become FAILED instead of MIRRORING.
     pub(super) async fn settles(&mut self, desired: PartitionState) {
         let begun = Instant::now();
         while let Some(lacks) = self.lacks(desired) {
@@ -113,8 +121,8 @@ impl World {
         self.only_owners_wrote();
     }
 
-    /// The empty records of a gap exist only while the state topic has the stage that tells the
-    /// next owner to remove them.
+    /// Asserts that the empty records of a gap exist only while the partition's stored state has
+    /// the matching `FillStage`. That stage tells the next process to delete them if this one dies.
     pub(super) fn no_empty_record_is_shown(&self) {
         if self.exceptions.mirrored_from.is_none() {
             return;
@@ -138,7 +146,7 @@ impl World {
         assert_eq!(empty, None, "an empty record has no stage\n{story}");
     }
 
-    /// The stopped copy has no record after its recorded end.
+    /// Asserts that the stopped copy has no record after the end offset that the stop has stored.
     pub(super) fn no_record_follows_the_stop(&self) {
         let stop = self.operator.model().last_mirror(&key()).unwrap();
         let mut copied = self.destination.state().log().visible();
@@ -147,7 +155,7 @@ impl World {
         assert!(late.is_empty(), "after STOPPED came {late:?}\n{story}");
     }
 
-    /// The stop has written no control record.
+    /// Asserts that both logs end at the same offset, so the stop has written no control record.
     pub(super) fn ends_are_equal(&self) {
         let from = self.source.state().log().end();
         let to = self.destination.state().log().end();
@@ -155,7 +163,7 @@ impl World {
         assert_eq!(from, to, "a clean stop has left a trace\n{story}");
     }
 
-    /// A WARN counts each record of the source that a stopped copy lacks.
+    /// Asserts that a WARN in the log covers the source records that a stopped copy is missing.
     fn missing_records_are_logged(&self) {
         let source = self.source.state();
         let destination = self.destination.state();
@@ -176,7 +184,8 @@ impl World {
         assert!(is_logged, "no WARN counts {missing}: {lines:?}\n{story}");
     }
 
-    /// A WARN since the last check of the log has reported the partition and what it waits for.
+    /// Asserts that a WARN since the last check of the log has reported the partition as stalled,
+    /// and has named the cluster that it waits for.
     pub(super) fn standstill_is_logged(&self, side: Side) {
         let lines = warnings::take();
         let story = &self.story;
@@ -188,8 +197,8 @@ impl World {
         assert!(is_logged, "no WARN of a standstill: {lines:?}\n{story}");
     }
 
-    /// No process has written to the copy before it got the partition, or after it released the
-    /// partition.
+    /// Asserts that no process has written to the copy before it was assigned the partition, or
+    /// after it released the partition.
     pub(super) fn only_owners_wrote(&self) {
         for (at, process) in self.processes.iter().enumerate() {
             let writes = process.witness.unowned_writes();
@@ -198,8 +207,9 @@ impl World {
         }
     }
 
-    /// At every offset the copy has the record that consumers of the source see, or none where they
-    /// see none. Removed offsets count too, because consumers of the copy may have passed them.
+    /// Asserts that at every offset the copy has the record that consumers of the source see, or
+    /// none where they see none. Deleted offsets count too, because consumers of the copy may have
+    /// read them.
     fn compare(&self) {
         let has_diverged = self.has_diverged();
         let source = self.source.state();
@@ -220,7 +230,8 @@ impl World {
         }
 
         if has_diverged {
-            // No record of the new log may follow a record of the lost log.
+            // The copy has kept records that the source has lost. It must not continue with the
+            // records that the source has written at those offsets and later ones.
             seen.retain(|offset, _| Some(offset) < exceptions.lost_tail.keys().next());
             seen.extend(exceptions.lost_tail.clone());
         }
@@ -244,7 +255,7 @@ impl World {
                     is_removed && is_said
                         || exceptions.given_up_from.is_some_and(|from| offset >= from)
                 }
-                // Only the records of a prefix have no value.
+                // Only the empty records that fill a prefix or a gap have no value.
                 Some(Record { value: None, .. }) => {
                     is_removed
                         && (offset < destination.log().start() || exceptions.may_keep_prefix)

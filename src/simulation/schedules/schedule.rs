@@ -1,6 +1,9 @@
 //! The main fault simulation of one mirror. Each *schedule* injects random faults, lets the mirror
 //! recover, and then plays an ending that chance alone would rarely reach, such as a stop while the
 //! source dies. `promises` checks the results.
+//!
+//! A *stop* ends mirroring and makes the topic writable. The *owner* is the one of two processes to
+//! which the partition is assigned.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,8 +22,8 @@ const SCHEDULES: u64 = 2_000;
 
 async fn schedule(world: &mut World) {
     if world.chance(15) {
-        // The stop comes before the partition is MIRRORING, or right after it. It counts only
-        // replicated records.
+        // In this ending, the stop comes before the partition is MIRRORING, or right after that. A
+        // stop counts only replicated records of the source, so replicate them first.
         world.source.change(|state| state.log_mut().replicate());
         world.pause(900).await;
         world.exceptions.may_keep_prefix = world.recorded().state != PartitionState::Mirroring;
@@ -32,7 +35,9 @@ async fn schedule(world: &mut World) {
     world.inject_faults(steps, true).await;
     world.heal().await;
     if world.chance(15) {
-        // A new gap is joined with a recorded gap, which would hide its loss.
+        // `recover` clears the range of expired records that the partition's stored state reports.
+        // Otherwise the next such range would be merged into that one, and the test could not
+        // notice if the new range went unreported.
         world.recover().await;
         world.outrun().await;
         world.heal().await;
@@ -70,10 +75,11 @@ async fn schedule(world: &mut World) {
         for _ in 0..world.rng.random_range(0..4) {
             world.write();
         }
-        // A stop takes open transactions for aborted, and records that are not replicated are not
-        // the source's yet.
+        // A stop treats open transactions as aborted, and ignores source records that are not
+        // replicated yet. So commit the transactions and end the faults, to make the stop mirror
+        // everything.
         world.calm();
-        // A slow follower may have been on its way.
+        // A slow follower of the source may still be catching up.
         sleep(Duration::from_secs(5)).await;
         if world.chance(40) {
             world.leave_the_last_records().await;
@@ -83,19 +89,19 @@ async fn schedule(world: &mut World) {
 }
 
 impl World {
-    /// The faults end, and the copy catches up.
+    /// Ends the faults, and waits until the destination has caught up.
     pub(super) async fn heal(&mut self) {
         let was_slow = self.states.is_slow.load(Ordering::Relaxed);
         self.calm();
         if was_slow {
-            // A slow write of a state may be on its way.
+            // A delayed write of the partition's state may still be in flight.
             sleep(Duration::from_secs(4)).await;
         }
         self.order(TopicChange::Resume).await;
         self.settles(PartitionState::Mirroring).await;
     }
 
-    /// A cluster is down for two minutes.
+    /// Takes a cluster down for two minutes, and checks that the stall is logged.
     async fn halt(&mut self) {
         let (side, cluster) = if self.chance(50) {
             (Side::Source, self.source.clone())
@@ -111,8 +117,9 @@ impl World {
         self.standstill_is_logged(side);
     }
 
-    /// The source returns right before the stop, with records that only the stop can copy. The
-    /// destination may lose them once more.
+    /// Takes the source down, and brings it back right before the stop, with records that only the
+    /// stop can mirror. The destination may then lose them in a leader election, so that they must
+    /// be mirrored again.
     async fn leave_the_last_records(&mut self) {
         self.note("the source is away");
         self.source.die();
@@ -133,11 +140,13 @@ impl World {
         }
     }
 
+    /// Allows the coming stop to leave out the records that the destination does not have yet.
     pub(super) fn give_up_the_rest(&mut self) {
         self.exceptions.given_up_from = Some(self.destination.state().log().high_watermark());
     }
 
-    /// The source fails permanently, often while a hole is being filled.
+    /// Makes the source fail permanently, often while the mirror is appending control records to
+    /// fill offsets that have no record.
     async fn lose_source(&mut self) {
         if self.chance(50) {
             self.note("control records get no answer");
@@ -162,7 +171,8 @@ impl World {
         self.give_up_the_rest();
     }
 
-    /// The source loses its last records. They may be fetched by then, or copied.
+    /// Makes the source lose its last records. The mirror may have fetched or even appended them by
+    /// then.
     async fn lose_tail(&mut self) {
         self.write_plain();
         let end = self.source.state().log().end();
@@ -198,7 +208,7 @@ impl World {
         self.calm_here();
     }
 
-    /// The operator pauses or stops, while the destination and the processes are disturbed.
+    /// Pauses or stops mirroring, while faults hit the destination and the processes.
     pub(super) async fn end(&mut self, change: TopicChange) {
         let desired = match change {
             TopicChange::Pause => PartitionState::Paused,
@@ -213,7 +223,8 @@ impl World {
             self.recover_during_writes().await;
         }
 
-        // A new owner would hide that this owner is stalled.
+        // Often inject no more faults, because a change of owner would hide that the present owner
+        // is stalled.
         let most = if self.chance(40) { 1 } else { 6 };
         for _ in 0..self.rng.random_range(0..most) {
             self.pause(400).await;
@@ -234,14 +245,16 @@ impl World {
         }
     }
 
-    /// A forgotten producer writes to the source, and late requests have time to arrive.
+    /// Writes to the source after the stop, and gives late requests time to arrive. No further
+    /// record may reach the destination.
     async fn write_after_stop(&mut self) {
         self.write_plain();
         sleep(Duration::from_secs(10)).await;
         self.no_record_follows_the_stop();
     }
 
-    /// The faults are long over. The owner may restart or change just before the stop.
+    /// Stops mirroring long after the faults have ended, which must leave both logs with the same
+    /// end. The owner may restart or change just before the stop.
     async fn stop_cleanly(&mut self) {
         // Responses from the period of faults may still be lost.
         sleep(Duration::from_secs(150)).await;
@@ -259,8 +272,8 @@ impl World {
         self.write_after_stop().await;
     }
 
-    /// The owner is frozen beyond its session, and the other process stops the partition. The
-    /// former owner wakes up while the source is still up.
+    /// Freezes the owner beyond its session, and lets the other process stop the partition. The
+    /// former owner then wakes up while the source is still up, and must not append anything.
     async fn stop_beside_frozen_owner(&mut self) {
         let from = self.owner;
         self.note(format!("process {from} is frozen beyond its session"));

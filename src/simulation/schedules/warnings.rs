@@ -16,7 +16,7 @@ use tracing_subscriber::{EnvFilter, Layer};
 pub(super) type Line = BTreeMap<&'static str, String>;
 
 thread_local! {
-    /// A schedule runs on one thread.
+    /// The collected lines. Each simulation runs on a single thread, so parallel ones do not mix.
     static LINES: RefCell<Vec<Line>> = const { RefCell::new(Vec::new()) };
 }
 

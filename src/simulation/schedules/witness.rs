@@ -1,5 +1,5 @@
 //! A transparent proxy between a simulated truemirror process and the destination cluster. It
-//! counts the write requests that the process sends while it does not own the partition.
+//! counts the write requests that the process sends while the partition is not assigned to it.
 
 use std::io;
 use std::sync::Arc;

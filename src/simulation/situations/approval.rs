@@ -1,6 +1,6 @@
-//! Scenario tests for the repair of a diverged standby, which removes the records that only it has.
-//! They check which repairs wait for an operator's approval, and that the records are saved in a
-//! rescue topic in the meantime.
+//! Scenario tests for the *repair* of a diverged standby, which removes the records that only it
+//! has. They check which repairs wait for an operator's approval, and that the records are saved to
+//! a separate *rescue topic* in the meantime.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ fn rescued(cluster: &Kafka) -> Vec<usize> {
         .collect()
 }
 
-/// east returns with 20 lost records, and with `late` records from minutes after the failover.
+/// Fails over from east to west, and brings east back. It has 20 records that were never mirrored,
+/// plus `late` records that were written minutes after the failover.
 async fn return_after_failover(stage: &mut Stage, late: i64) {
     start_pair(stage).await;
     lose_east_and_fail_over(stage).await;
@@ -42,7 +43,7 @@ async fn return_after_failover(stage: &mut Stage, late: i64) {
 }
 
 #[test]
-fn a_failover_approves_removing_only_earlier_records_despite_clock_skew() {
+fn a_failover_approves_removing_only_records_written_before_it_despite_clock_skew() {
     for brokers_behind_ms in [-3 * HOUR_MS, 3 * HOUR_MS] {
         for (late, end_on_east) in [(0, 105), (1, 121)] {
             play(async |stage| {
@@ -72,7 +73,8 @@ fn compaction_of_a_healthy_partition_during_a_repair_needs_no_approval() {
         start_pair(stage).await;
         lose_east_and_fail_over(stage).await;
 
-        // Whenever the repair stops partition 1, west compacts its last mirrored record.
+        // Keep overwriting one key in partition 1. So whenever the repair suspends the mirroring of
+        // that partition, west compacts away the last record that was mirrored.
         let west = stage.west.clone();
         let updating = async {
             loop {
@@ -93,7 +95,7 @@ fn compaction_of_a_healthy_partition_during_a_repair_needs_no_approval() {
 }
 
 #[test]
-fn records_awaiting_approval_are_rescued_before_retention_deletes_them() {
+fn diverged_records_awaiting_approval_are_saved_before_retention_deletes_them() {
     play(async |stage| {
         return_after_failover(stage, 1).await;
         assert_eq!(rescued(&stage.east), [21]);
@@ -112,7 +114,7 @@ fn records_awaiting_approval_are_rescued_before_retention_deletes_them() {
 }
 
 #[test]
-fn a_deleted_rescue_topic_is_written_again_from_its_first_record() {
+fn a_deleted_topic_of_saved_diverged_records_is_written_again_from_its_first_record() {
     play(async |stage| {
         return_after_failover(stage, 1).await;
         stage
@@ -152,7 +154,7 @@ fn writes_to_the_standby_are_not_deleted_when_the_source_log_start_passes_them()
 }
 
 #[test]
-fn failing_over_to_a_diverged_standby_clears_its_rescue_finding() {
+fn failing_over_to_a_diverged_standby_clears_the_status_entry_about_its_saved_records() {
     play(async |stage| {
         start_pair(stage).await;
         produce(&stage.west, "orders", 5);
@@ -173,7 +175,8 @@ fn late_writes_after_a_switch_need_approval_before_failback_removes_them() {
             start_mirror(stage, "").await;
             stage.operate(INTO_WEST, "switch --all --yes").await;
             stage.kill(INTO_WEST).await;
-            // The timestamps of these records do not show that they are late.
+            // Set the clock back, so that the timestamps do not reveal that these records were
+            // written after the switch.
             stage.east.state().clock_behind_ms = HOUR_MS / 2;
             produce(&stage.east, "orders", 3);
 

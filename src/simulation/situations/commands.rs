@@ -26,7 +26,7 @@ impl Printed {
     }
 }
 
-/// `arguments` begins with the name of the command.
+/// Runs a command. `arguments` begins with the name of the subcommand.
 pub(super) async fn run(arguments: &[&str]) -> Printed {
     let line = CommandLine::read(["truemirror"].iter().chain(arguments).copied());
     let line = line.unwrap_or_else(|error| panic!("{arguments:?}: {error}"));

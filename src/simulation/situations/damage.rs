@@ -1,5 +1,6 @@
-//! Damages the standby of a pair in one way at a time, without truemirror's knowledge. Afterward,
-//! either the standby is back in sync, or `status` reports the damage at both sites.
+//! Damages the standby of two clusters that mirror to each other, in one way at a time and without
+//! truemirror's knowledge. Afterward, either the standby is back in sync, or `status` reports the
+//! damage, whichever cluster's truemirror process it asks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::kafka::log::Log;
 use crate::kafka::{APPLICATIONS, Configs, Kafka, State};
 use crate::seeds;
 
-/// Longer than the grace period for differences, plus two regular comparisons.
+/// The time that truemirror gets to notice a damage. It is longer than the grace period before a
+/// difference between the clusters is reported, plus two of the periodic comparisons.
 const NOTICING_TIME: Duration = Duration::from_secs(220);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +64,7 @@ impl Damage {
         Self::ChangedRetention,
     ];
 
-    /// `amount` is below 40.
+    /// Applies the damage. `amount` varies its size, and must be below 40.
     fn apply(self, standby: &mut State, amount: i64) {
         match self {
             Self::DeletedTopic => standby.delete_topic("orders"),
@@ -93,7 +95,8 @@ impl Damage {
         }
     }
 
-    /// True if a program could undo each repair at once.
+    /// True if another program could apply this damage again as soon as truemirror has corrected
+    /// it.
     fn can_recur(self) -> bool {
         matches!(
             self,
@@ -105,7 +108,7 @@ impl Damage {
         )
     }
 
-    /// A word that the finding about this damage must have.
+    /// Returns a word that the message of `status` about this damage must contain.
     fn subject(self) -> &'static str {
         match self {
             Self::RemovedOffset
@@ -169,7 +172,8 @@ fn visible_state(cluster: &Kafka) -> String {
     format!("{topic:?} {:?}", state.acls)
 }
 
-/// The exit code of `status`, and the codes of its findings that have `word`.
+/// Returns the exit code of `status`, and the codes of the reported problems whose text contains
+/// `word`.
 async fn findings_about(stage: &Stage, host: Host, word: &str) -> (u8, BTreeSet<String>) {
     let printed = stage.run(host, "status --json").await;
     let status: Value = serde_json::from_str(&printed.stdout).unwrap();
@@ -188,7 +192,8 @@ async fn healthy_pair() -> Stage {
     configure_pair(&stage, "acls.include = ['TOPIC;orders']");
     stage.start_together(&[WEST, EAST]).await;
 
-    // A standby that has been active has other rules for its log starts and its groups.
+    // Sometimes switch to west and back first. truemirror treats the log start offsets and the
+    // consumer groups of a standby differently if it has once been active.
     if chance(25) {
         stage.operate(WEST, "switch --to west --yes").await;
         stage.operate(EAST, "switch --to east --yes").await;
@@ -240,7 +245,8 @@ async fn damage_and_judge(damage: Damage, recurs: bool) {
         "{damage:?}: the sites differ: {at_west:?} {at_east:?}"
     );
 
-    // The configuration can choose fewer replicas, so that difference is a note.
+    // The configuration may ask for fewer replicas on the standby, so `status` reports a lost
+    // replica only as a note, with exit code 0.
     let (exit_code, codes) = at_west;
     let is_named = !codes.is_empty() && (exit_code != 0 || damage == Damage::LostReplica);
     assert!(

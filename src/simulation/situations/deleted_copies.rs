@@ -9,7 +9,8 @@ use super::table::{EAST, WEST, configuration, lose_east_and_fail_over, start_pai
 fn a_destination_topic_deleted_during_a_restart_is_mirrored_again() {
     let hosts = ["first.toml", "second.toml"].map(|file| Host { file, site: None });
 
-    // One process coordinates the mirror, and either one can lead the group.
+    // Restart each process in turn. One of them coordinates the mirror, and either one can be the
+    // leader of the processes' Kafka group.
     for restarted in hosts {
         play(async |stage| {
             for (host, port) in hosts.into_iter().zip([9_494, 9_496]) {

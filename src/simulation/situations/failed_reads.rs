@@ -1,6 +1,7 @@
-//! Checks that a failed read never looks like good news. It runs `status` and `finish` while one
-//! kind of Kafka request at a time fails. Each blocker and required action must still be reported,
-//! or the report must say what it could not check.
+//! Checks that a failed read never looks like good news. It runs `status` and `finish` (the command
+//! that ends mirroring after a migration) while one kind of Kafka request at a time fails. Each
+//! problem (*finding*) that blocks a move or needs action must still be reported, or the report
+//! must say what it could not check.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use super::stage::{Host, Stage, produce};
 use super::table::{INTO_WEST, start_mirror};
 use crate::kafka::Kafka;
 
-/// The requests of an inspection, with their API keys.
+/// The requests with which these commands inspect a cluster, with their API keys.
 const REQUESTS: [(&str, i16); 8] = [
     ("Fetch", 1),
     ("ListOffsets", 2),
@@ -73,7 +74,8 @@ impl Fault {
     }
 }
 
-/// Plays a situation, and wherever it stores `status`, runs `status` and `finish` with each fault.
+/// Plays the scenario `arrange`. At each point where the scenario stores the output of `status`,
+/// runs `status` and `finish` with each fault.
 pub(super) fn assert_nothing_is_hidden(arrange: impl AsyncFnOnce(&mut Stage)) {
     play(async |stage| {
         stage.before_record = Some(|stage, host, command| {
@@ -98,7 +100,7 @@ async fn findings(stage: &Stage, host: Host) -> Vec<Finding> {
         .collect()
 }
 
-/// The codes of all findings other than notes.
+/// Returns the codes of all findings that are more severe than an informational note.
 fn open_codes(findings: &[Finding]) -> BTreeSet<&str> {
     let open = findings
         .iter()
@@ -106,7 +108,8 @@ fn open_codes(findings: &[Finding]) -> BTreeSet<&str> {
     open.map(|finding| finding.code.as_str()).collect()
 }
 
-/// An old cluster that does not respond at all only causes a warning, because it may be shut down.
+/// True if `finish` fails, or warns that it cannot check the old cluster. An old cluster that does
+/// not respond at all only causes that warning, because it may have been shut down on purpose.
 async fn is_finish_blocked(stage: &Stage, host: Host) -> bool {
     let printed = stage.run(host, "finish --dry-run").await;
     printed.exit_code != 0
@@ -152,9 +155,10 @@ async fn check_each_fault(stage: &Stage, host: Host) {
     }
 }
 
-/// The records arrive during the fault, so only the command's own read can find them.
+/// The records are written to the old cluster during the fault, so the running processes have not
+/// reported them yet. Only the command's own read can find them.
 #[test]
-fn finish_does_not_overlook_late_writes_when_a_request_fails() {
+fn the_finish_command_does_not_overlook_writes_to_the_old_cluster_when_a_request_fails() {
     play(async |stage| {
         start_mirror(stage, "").await;
         stage.operate(INTO_WEST, "switch --all --yes").await;

@@ -47,7 +47,7 @@ fn records_that_expired_on_a_former_standby_are_kept_on_the_other_cluster() {
 }
 
 #[test]
-fn a_repair_after_a_lost_state_topic_also_rescues_the_oldest_records() {
+fn repairing_a_diverged_topic_after_losing_the_state_topic_also_saves_its_oldest_records() {
     play(async |stage| {
         start_pair(stage).await;
         lose_east_and_fail_over(stage).await;
@@ -86,7 +86,8 @@ fn records_expired_only_on_the_standby_are_no_loss_after_a_lost_state_topic() {
 #[test]
 fn status_says_how_to_recopy_a_standby_missing_old_records_after_state_loss() {
     play(async |stage| {
-        // east is the standby once, so the mirror will accept its later log start offset.
+        // Make east the standby once. A former standby may have expired records by its own
+        // retention, so the mirror will accept that its log starts later than west's.
         start_pair(stage).await;
         stage.operate(WEST, "switch --to west --yes").await;
         stage.operate(EAST, "switch --to east --yes").await;
@@ -99,7 +100,7 @@ fn status_says_how_to_recopy_a_standby_missing_old_records_after_state_loss() {
 }
 
 #[test]
-fn fillers_below_the_log_start_are_deleted_after_a_restart_during_failback() {
+fn placeholder_records_below_the_log_start_are_deleted_after_a_restart_during_failback() {
     const DELETE_RECORDS: i16 = 21;
 
     play(async |stage| {
@@ -128,7 +129,8 @@ fn fillers_below_the_log_start_are_deleted_after_a_restart_during_failback() {
     });
 }
 
-/// Ends with the operator's choice of west as the active cluster.
+/// Fails over to west. Then west loses truemirror's state topic, and east its first 30 records.
+/// Finally, the operator chooses west as the active cluster.
 async fn lose_first_records_of_east_and_state_topic_of_west(stage: &mut Stage) {
     stage.east.kill().await;
     stage.kill(EAST).await;

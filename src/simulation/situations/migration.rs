@@ -33,7 +33,8 @@ fn acls_of_team() -> [AclRule; 2] {
     [topic, group]
 }
 
-/// Starts a pair at `WEST` and `EAST`, or a one-way mirror at `INTO_WEST`.
+/// Sets up the team's ACLs and offsets. Then starts mirrors in both directions (a *pair*) at `WEST`
+/// and `EAST`, or a one-way mirror if `host` is `INTO_WEST`.
 async fn begin(stage: &mut Stage, host: Host) {
     stage.east.change(|state| {
         state.acls.extend(acls_of_team());
@@ -53,7 +54,7 @@ async fn begin(stage: &mut Stage, host: Host) {
     }
 }
 
-/// Plays the steps after the first switch, with a one-way mirror and with a pair.
+/// Runs the first switch and then `steps`, once with a one-way mirror and once with a pair.
 fn between_waves(steps: impl AsyncFn(&mut Stage, Host)) {
     for host in [INTO_WEST, WEST] {
         play(async |stage| {
@@ -80,7 +81,8 @@ pub(super) async fn migration_by_a_pair(stage: &mut Stage) {
     record_waves(stage, WEST).await;
 }
 
-/// The steps whose output is stored.
+/// Runs the whole migration, and stores the output of each command for comparison with the files in
+/// `outputs/`.
 async fn record_waves(stage: &mut Stage, host: Host) {
     begin(stage, host).await;
     stage
@@ -161,7 +163,7 @@ fn acls_revoked_on_the_new_cluster_stay_revoked_and_sync_to_the_standby() {
 }
 
 #[test]
-fn an_unmoved_group_gets_its_offset_back_after_a_slow_repair() {
+fn a_group_left_on_the_old_cluster_gets_its_offset_back_after_its_topic_is_recreated() {
     const POLL_PAUSE: Duration = Duration::from_millis(1);
     /// Longer than the interval of the offset sync.
     const SLOW_FETCH: Duration = Duration::from_secs(20);
@@ -275,10 +277,11 @@ fn an_offset_reset_on_the_new_cluster_is_kept_and_reported() {
 }
 
 #[test]
-fn an_offset_within_late_writes_is_capped_at_the_offset_of_the_switch() {
+fn a_consumer_offset_in_records_written_after_the_switch_is_capped_at_the_switch_offset() {
     between_waves(async |stage, host| {
         produce(&stage.east, "orders", 3);
-        // Otherwise a reverse mirror may append the next records before it notices the late ones.
+        // Let truemirror notice these three records on the old cluster first. Otherwise a reverse
+        // mirror may append west's next records before it has noticed them.
         stage.settle().await;
         produce(&stage.west, "orders", 50);
         set_offset(&mut stage.east.state(), 103);
@@ -295,7 +298,7 @@ fn an_offset_within_late_writes_is_capped_at_the_offset_of_the_switch() {
 }
 
 #[test]
-fn a_finished_topic_is_left_alone_while_the_others_are_mirrored() {
+fn a_topic_ended_by_the_finish_command_is_left_alone_while_the_others_are_mirrored() {
     between_waves(async |stage, host| {
         stage.operate(host, "finish --topics orders --yes").await;
         produce(&stage.west, "orders", 5);
@@ -338,7 +341,7 @@ fn assert_is_left_on_west(stage: &Stage, end: i64) {
 }
 
 #[test]
-fn finish_keeps_a_topic_that_has_not_moved_on_the_old_cluster() {
+fn the_finish_command_keeps_a_topic_that_has_not_moved_on_the_old_cluster() {
     between_waves(async |stage, host| {
         stage
             .expect(
@@ -358,7 +361,7 @@ fn finish_keeps_a_topic_that_has_not_moved_on_the_old_cluster() {
 }
 
 #[test]
-fn a_process_that_dies_during_a_finish_changes_nothing_on_the_active_cluster() {
+fn a_process_that_dies_during_the_finish_command_changes_nothing_on_the_active_cluster() {
     for (called, killed) in [(WEST, WEST), (WEST, EAST), (EAST, WEST), (EAST, EAST)] {
         for milliseconds in [300, 1_300, 3_300] {
             play(async |stage| {
@@ -384,7 +387,7 @@ fn a_process_that_dies_during_a_finish_changes_nothing_on_the_active_cluster() {
 }
 
 #[test]
-fn finish_waits_for_the_other_site_and_for_rescued_records() {
+fn the_finish_command_fails_until_the_old_cluster_is_back_and_its_saved_records_are_resent() {
     play(async |stage| {
         start_pair(stage).await;
         lose_east_and_fail_over(stage).await;

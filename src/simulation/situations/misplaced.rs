@@ -42,7 +42,8 @@ fn write_marker(cluster: &Kafka) {
     });
 }
 
-/// The records 104 to 106 of east are at the offsets 103 to 105 of west, which lacks two more.
+/// Kills west's process and leaves a misplaced batch: east's records 104 to 106 are at the offsets
+/// 103 to 105 on west. East has two more records, which west lacks.
 async fn misplace_batch(stage: &mut Stage) {
     start_pair(stage).await;
     write_marker(&stage.east);
@@ -75,7 +76,7 @@ async fn misplace_batch(stage: &mut Stage) {
 }
 
 #[test]
-fn a_misplaced_batch_fails_the_partition_and_caps_offsets_until_recover() {
+fn a_batch_at_wrong_offsets_fails_the_partition_and_caps_consumer_offsets_until_recover() {
     play_with_brokers(2, async |stage| {
         misplace_batch(stage).await;
         stage.append_to_configuration(WEST, "groups.max_wait = '0s'\n");
@@ -99,7 +100,7 @@ fn a_misplaced_batch_fails_the_partition_and_caps_offsets_until_recover() {
 }
 
 #[test]
-fn a_failover_reports_misplaced_offsets_and_shifted_records_are_not_rescued() {
+fn a_failover_reports_records_at_wrong_offsets_and_failback_does_not_save_them_as_lost() {
     play_with_brokers(2, async |stage| {
         misplace_batch(stage).await;
         stage.east.kill().await;

@@ -44,7 +44,8 @@ mod arranged {
     pub(super) use super::unmirrored::pair_after_an_ordinary_week;
 }
 
-/// Makes two tests of each function of [`arranged`].
+/// Makes two tests of each function of [`arranged`]: one compares its output with the stored files,
+/// and one repeats it while Kafka requests fail.
 macro_rules! situations {
     ($($name:ident,)*) => {
         const NAMES: &[&str] = &[$(stringify!($name),)*];

@@ -1,5 +1,6 @@
-//! Scenario tests for the topic configs that a switch or failover restores, between clusters whose
-//! broker defaults and config policies differ.
+//! Scenario tests for topic configs, between clusters whose broker defaults and config policies
+//! differ. truemirror overrides some configs of a destination topic while it mirrors, and must
+//! restore them in a switch (a planned move) or a failover.
 
 use super::play;
 use super::stage::{Stage, expire, log_of, produce};
@@ -116,7 +117,8 @@ fn a_failover_keeps_retention_unlimited_if_the_cleanup_policy_is_rejected() {
         assert_eq!(config(&stage.west, "retention.ms"), "-1");
         assert!(stage.has_finding(WEST, "config-not-restored").await);
 
-        // The values that west was left with are not those of the topic's owner.
+        // west was left with substitute values that nobody chose for the topic. They must not be
+        // carried back to east.
         stage.east.start();
         stage.start(EAST).await;
         stage.operate(EAST, "switch --to east --yes").await;
@@ -145,7 +147,7 @@ fn a_harmless_config_rejection_is_reported_until_an_operator_sets_the_value() {
 }
 
 #[test]
-fn the_old_cluster_follows_a_shorter_retention_only_after_an_operator_has_decided() {
+fn the_old_cluster_follows_deletions_by_a_shorter_retention_only_after_an_operator_decides() {
     for is_accepted in [true, false] {
         play(async |stage| {
             stage
@@ -178,7 +180,7 @@ fn the_old_cluster_follows_a_shorter_retention_only_after_an_operator_has_decide
 }
 
 #[test]
-fn retention_bytes_of_a_tiered_topic_allows_for_a_filler_at_each_offset() {
+fn retention_bytes_of_a_tiered_topic_is_raised_by_one_placeholder_record_per_offset() {
     for (is_tiered, limit) in [("false", "100000"), ("true", "107800")] {
         play(async |stage| {
             set(&stage.east, "retention.bytes", "100000");

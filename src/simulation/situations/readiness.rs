@@ -1,5 +1,6 @@
-//! Scenario tests for the readiness to switch: `status`, the dry run and the real switch must
-//! agree, and a finding must disappear when its cause does.
+//! Scenario tests for the readiness to *switch*, which is a planned move to the standby cluster.
+//! `status`, the dry run and the real switch must agree, and a reported problem must disappear when
+//! its cause does.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::kafka::Configs;
 
 const SWITCH: &str = "switch --to west --yes";
 
-/// One round of the offset sync, and the time to tell the other site.
+/// The time for one pass of the consumer offset sync, and for its result to reach the process next
+/// to the other cluster.
 const ONE_ROUND: Duration = Duration::from_secs(15);
 
 async fn expect_at_both_sites(stage: &Stage, exit_code: u8, words: &str) {
@@ -50,7 +52,8 @@ fn an_offset_commit_on_the_standby_during_a_switch_aborts_it() {
     play(async |stage| {
         start_pair(stage).await;
 
-        // The switch waits three seconds for its producers to be quiet.
+        // The switch waits three seconds for the source's producers to be quiet, so this offset is
+        // committed in the middle of it.
         let committing = async {
             sleep(Duration::from_secs(2)).await;
             set_offset(&mut stage.west.state(), 100);
@@ -144,7 +147,7 @@ fn a_topic_that_cannot_be_created_is_a_blocker_at_both_sites() {
 }
 
 #[test]
-fn an_unmirrored_topic_that_a_synced_group_reads_is_reported_until_finish() {
+fn an_unmirrored_topic_that_a_synced_group_reads_is_reported_by_status_switch_and_finish() {
     play(async |stage| {
         start_mirror(stage, "").await;
         stage.east.change(|state| {
@@ -171,7 +174,7 @@ fn an_unmirrored_topic_that_a_synced_group_reads_is_reported_until_finish() {
 }
 
 #[test]
-fn dismissing_late_writes_does_not_cover_later_ones() {
+fn dismissing_writes_to_the_old_cluster_after_a_switch_does_not_cover_later_ones() {
     play(async |stage| {
         start_mirror(stage, "").await;
         stage.operate(INTO_WEST, SWITCH).await;
@@ -189,7 +192,7 @@ fn dismissing_late_writes_does_not_cover_later_ones() {
 }
 
 #[test]
-fn finish_waits_until_an_operator_accepts_each_outage_of_the_old_cluster() {
+fn the_finish_command_fails_until_an_operator_accepts_each_outage_of_the_old_cluster() {
     play(async |stage| {
         start_mirror(stage, "").await;
         stage.operate(INTO_WEST, SWITCH).await;

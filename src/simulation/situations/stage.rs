@@ -29,7 +29,8 @@ const STEP: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Host {
     pub(super) file: &'static str,
-    /// The value of `--site`, for the configuration file of a pair.
+    /// The value of `--site`. It says which cluster the process runs next to, if both directions of
+    /// mirroring share one configuration file.
     pub(super) site: Option<&'static str>,
 }
 
@@ -39,7 +40,7 @@ pub(super) struct Transcripts {
     pub(super) json: String,
 }
 
-/// Runs before a command whose text is stored.
+/// A callback that runs before each command whose output is added to the transcript.
 pub(super) type Hook =
     for<'s> fn(&'s Stage, Host, &'s str) -> Pin<Box<dyn Future<Output = ()> + 's>>;
 
@@ -56,7 +57,8 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    /// `east` has the topics `orders` and `invoices`, and the group `billing`. `west` is empty.
+    /// Creates the clusters. `east` has the topics `orders` and `invoices`, and the group
+    /// `billing`. `west` is empty.
     pub(super) fn with_brokers(brokers: i32) -> Self {
         let east = Kafka::new("east", 9_092, brokers);
         let west = Kafka::new("west", 9_093, brokers);
@@ -111,7 +113,8 @@ impl Stage {
         self.configure(host, &text.replace(old, new));
     }
 
-    /// Kills the earlier process of this host, if there is one.
+    /// Starts a process on `host`, and lets it settle. Kills the earlier process of this host
+    /// first, if there is one.
     pub(super) async fn start(&mut self, host: Host) {
         self.start_together(&[host]).await;
     }
@@ -138,7 +141,7 @@ impl Stage {
         });
     }
 
-    /// The first series of a metric.
+    /// Returns the value of the first series whose line starts with `name`.
     pub(super) fn metric(&self, host: Host, name: &str) -> f64 {
         let text = self.metrics[&host].text().unwrap();
         let line = text.lines().find(|line| line.starts_with(name)).unwrap();
@@ -158,7 +161,8 @@ impl Stage {
         self.settle().await;
     }
 
-    /// Returns while the process is still a member of its group.
+    /// Kills a process and returns at once, while the Kafka group of truemirror's processes still
+    /// counts it as a member.
     pub(super) async fn kill_unnoticed(&mut self, host: Host) {
         self.processes.remove(&host).unwrap().shutdown().await;
     }
@@ -194,14 +198,14 @@ impl Stage {
         );
     }
 
-    /// True if `status` has a finding with this code.
+    /// True if `status` reports a problem or note with this code.
     pub(super) async fn has_finding(&self, host: Host, code: &str) -> bool {
         assert!(Code::from_name(code).is_some(), "unknown code {code}");
         let status = self.run(host, "status --json").await;
         status.stdout.contains(&format!(r#""code": "{code}""#))
     }
 
-    /// Stores the text of a command.
+    /// Runs a command, and adds its output to the text transcript.
     pub(super) async fn record(&mut self, host: Host, command: &str) {
         if let Some(hook) = self.before_record {
             hook(self, host, command).await;
@@ -211,7 +215,7 @@ impl Stage {
         self.transcripts.text += &entry;
     }
 
-    /// Stores the text and the JSON of a command.
+    /// Like `record`, and also runs the command with `--json` for the JSON transcript.
     pub(super) async fn record_with_json(&mut self, host: Host, command: &str) {
         self.record(host, command).await;
         let entry = self.transcribe(host, &format!("{command} --json")).await;
@@ -233,7 +237,8 @@ impl Stage {
         }
         entry += &format!("[exit code {}]\n\n", printed.exit_code);
 
-        // The directory and the host name are those of the real machine.
+        // The directory and the host name are those of the real machine, so replace them to keep
+        // the transcript the same everywhere.
         let host_name = Regex::new(r#""host_name": "[^"]*""#).unwrap();
         let entry = host_name.replace_all(&entry, r#""host_name": "HOST""#);
         entry.replace(&self.path_of(host), host.file)
@@ -254,7 +259,7 @@ pub(super) fn produce(cluster: &Kafka, topic: &str, count: i64) {
     produce_to(cluster, topic, 0, count);
 }
 
-/// The keys are the same in each batch.
+/// Appends a batch to a partition. Every batch uses the same keys.
 pub(super) fn produce_to(cluster: &Kafka, topic: &str, partition: i32, count: i64) {
     cluster.change(|state| {
         let record = |offset| Record {
@@ -277,7 +282,7 @@ pub(super) fn log_of(cluster: &Kafka, topic: &str) -> Log {
     cluster.state().partition(topic, 0).unwrap().log.clone()
 }
 
-/// Retention deletes the records of partition 0 below `end`.
+/// Deletes the records of partition 0 below `end`, as retention would.
 pub(super) fn expire(cluster: &Kafka, topic: &str, end: i64) {
     cluster.change(|state| state.partition(topic, 0).unwrap().log.expire(end));
 }

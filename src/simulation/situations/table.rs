@@ -1,6 +1,9 @@
 //! The scenarios whose command output is compared with the files in `outputs/`. Each function sets
 //! up one situation on the simulated clusters `east` and `west`, and records the commands that an
 //! operator would run in it.
+//!
+//! A *pair* is two mirrors in opposite directions. A *site* is a cluster and the truemirror process
+//! that writes to it.
 
 use super::stage::{Host, Stage, produce};
 use crate::kafka::{Configs, Kafka};
@@ -192,8 +195,9 @@ pub(super) async fn unreadable_state_topic(stage: &mut Stage) {
     record_moves(stage, WEST, "--to west").await;
 }
 
-/// After a failover the active cluster loses its state topic, and the operator starts only
-/// `invoices`. Then this cluster becomes unreachable, and no time bounds the loss in `orders`.
+/// After a failover, the active cluster loses the topic in which truemirror stores its state, and
+/// the operator starts mirroring again only for `invoices`. Then this cluster becomes unreachable.
+/// Nothing tells how far `orders` lags, so its loss cannot be stated as a time.
 pub(super) async fn lost_state_topic(stage: &mut Stage) {
     start_pair(stage).await;
     lose_east_and_fail_over(stage).await;
@@ -263,7 +267,8 @@ pub(super) async fn two_mirrors_into_one_destination(stage: &mut Stage) {
         .await;
 }
 
-/// A second mirror would copy the copies back, and the two mirrors are not a pair.
+/// A second mirror would copy the mirrored topics back to their source, and the two mirrors are not
+/// configured as a pair.
 pub(super) async fn loop_of_two_mirrors(stage: &mut Stage) {
     start_mirror(stage, "").await;
     let reverse = configuration(&stage.west, &stage.east);
@@ -297,7 +302,7 @@ async fn record_reports(stage: &mut Stage, host: Host) {
     }
 }
 
-/// The dry runs of a switch and of a failover, which have no JSON.
+/// Records the dry runs of `switch` and `failover`. They have no JSON output.
 async fn record_moves(stage: &mut Stage, host: Host, target: &str) {
     for command in ["switch", "failover"] {
         stage
@@ -311,7 +316,8 @@ async fn record_mirror(stage: &mut Stage) {
     record_moves(stage, INTO_WEST, "--mirror east-to-west --all").await;
 }
 
-/// Afterwards each cluster has records that the other one does not have.
+/// Kills east and fails over to west. Afterward, each cluster has records that the other one does
+/// not have.
 pub(super) async fn lose_east_and_fail_over(stage: &mut Stage) {
     stage.east.kill().await;
     stage.kill(EAST).await;
@@ -327,7 +333,7 @@ pub(super) async fn start_pair(stage: &mut Stage) {
     stage.start(EAST).await;
 }
 
-/// `more` is appended to the `[[mirror]]` table.
+/// Writes the configuration file of a pair. `more` is appended to its `[[mirror]]` table.
 pub(super) fn configure_pair(stage: &Stage, more: &str) {
     let sites = r#"
         [site.west]
@@ -354,7 +360,8 @@ pub(super) fn configuration(source: &Kafka, destination: &Kafka) -> String {
     let servers = destination.bootstrap_servers();
     let mirror = mirror_table(source, destination, r#"["orders", "invoices"]"#);
 
-    // The default of member_id is the name of the real host.
+    // Set `member_id`, because its default is the name of the real host, which differs between
+    // machines.
     format!(
         r#"
         group.member_id = "host-1"

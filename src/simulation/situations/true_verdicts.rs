@@ -11,7 +11,7 @@ use super::stage::{Stage, produce};
 use super::table::{EAST, INTO_WEST, WEST, start_mirror, start_pair};
 
 #[test]
-fn status_of_a_healthy_pair_under_load_needs_no_action() {
+fn status_of_healthy_two_way_mirroring_under_load_needs_no_action() {
     play(async |stage| {
         start_pair(stage).await;
 
@@ -53,7 +53,7 @@ fn a_switch_fails_while_a_group_coordinator_is_unavailable() {
 }
 
 #[test]
-fn records_above_the_high_watermark_count_as_loss_and_hold_offsets_back() {
+fn records_above_the_high_watermark_count_as_loss_and_delay_consumer_offset_sync() {
     play(async |stage| {
         start_pair(stage).await;
         stage
@@ -164,12 +164,14 @@ fn the_lag_of_a_busy_partition_counts_only_unmirrored_records() {
             highest_lag
         };
 
-        // A round trip takes a few milliseconds.
+        // A round trip takes only a few milliseconds, so at most a few records are unmirrored at a
+        // time.
         let lag = produce_for(5).await;
         assert!(lag <= 3.0, "{lag}");
 
-        // A record counts until it is known to be replicated. The last report is at most a second
-        // old.
+        // A record counts as lag until it is known to be replicated on the destination, which the
+        // failing ListOffsets prevents. The metric is at most a second old, so it must show at
+        // least four of the five seconds of records.
         stage.west.state().faults.failing_api = Some(LIST_OFFSETS);
         let lag = produce_for(5).await;
         assert!(lag >= 400.0, "{lag}");

@@ -64,7 +64,8 @@ fn is_fenced(cluster: &Kafka, topic: &str) -> bool {
     cluster.state().denies_write(topic, APPLICATIONS)
 }
 
-/// The number of records in each rescue topic of `west`, oldest first.
+/// Returns the number of records in each rescue topic of `west`, oldest first. truemirror saves
+/// records to such a topic before it removes them from a mirrored one.
 fn rescued(stage: &Stage) -> Vec<usize> {
     let state = stage.west.state();
     let rescue_topics = state
@@ -366,7 +367,8 @@ fn standby_only_records_are_kept_when_a_recreated_topic_is_replaced() {
         create(&stage.east, TOPIC, 1, 20);
         stage.settle().await;
 
-        // The group has not consumed these records, so the replacement needs an approval.
+        // The group has not consumed these records, so replacing the old copy with the new topic
+        // needs an operator's approval.
         stage.operate(INTO_WEST, "recover --all --yes").await;
         assert_mirrored(stage, TOPIC);
         assert_eq!(rescued(stage), [10, 2]);
@@ -419,7 +421,7 @@ fn a_topic_that_had_failed_before_its_deletion_blocks_nothing() {
 }
 
 #[test]
-fn start_resumes_a_finished_topic_with_its_fence() {
+fn start_resumes_mirroring_and_the_deny_acls_of_a_topic_ended_by_the_finish_command() {
     play(async |stage| {
         start_pair(stage, "").await;
         stage.operate(WEST, "finish --topics tickets --yes").await;
@@ -439,7 +441,7 @@ fn start_resumes_a_finished_topic_with_its_fence() {
 }
 
 #[test]
-fn a_finished_topic_name_is_mirrored_again_only_if_free_on_the_destination() {
+fn after_the_finish_command_a_topic_name_is_mirrored_again_only_if_free_on_the_destination() {
     play(async |stage| {
         start_mirror(stage, POLICY).await;
         stage
@@ -463,7 +465,7 @@ fn a_finished_topic_name_is_mirrored_again_only_if_free_on_the_destination() {
 }
 
 #[test]
-fn a_finished_mirror_stays_finished() {
+fn a_mirror_ended_by_the_finish_command_mirrors_no_new_topic_and_cannot_be_started() {
     play(async |stage| {
         start_mirror(stage, "").await;
         stage.operate(INTO_WEST, "finish --yes").await;
@@ -485,7 +487,7 @@ fn a_finished_mirror_stays_finished() {
 }
 
 #[test]
-fn only_a_topic_with_records_on_the_standby_keeps_new_topics_from_being_fenced() {
+fn new_topics_get_deny_acls_on_the_standby_unless_it_has_a_topic_of_its_own_with_records() {
     play(async |stage| {
         start_pair(stage, "").await;
         stage
@@ -523,7 +525,7 @@ fn the_remedy_names_the_deny_acl_that_stops_mirroring() {
     });
 }
 
-/// The state records that compaction would keep.
+/// Counts the records in truemirror's state topic that compaction would keep.
 fn live_state_records(cluster: &Kafka) -> usize {
     let state = cluster.state();
     let logs = state.topics["__mirror_state"].partitions.iter();
@@ -563,7 +565,8 @@ fn deleted_topics_leave_no_state_records_metrics_or_acls() {
             })
         };
 
-        // The first topic creates some series without a topic label.
+        // Take the baseline after one topic has come and gone, because the first topic creates some
+        // metric series without a topic label, which stay.
         let at_start = counts(stage, 1, 1).await;
         assert_eq!(counts(stage, waves, topics_of_wave).await, at_start);
     });

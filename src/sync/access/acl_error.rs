@@ -18,6 +18,7 @@ use crate::jobs::RoundError;
 pub enum AclError {
     /// This cluster has no authorizer.
     NoAuthorizer(Side),
+    /// Any other failure of one run of a periodic job.
     Round(RoundError),
 }
 
@@ -71,7 +72,8 @@ pub(crate) fn at_destination(destination: &Cluster, error: &AdminError) -> AclEr
     acl_error(&destination.tools(), error, "Alter")
 }
 
-/// The command that grants permission to change ACLs, if this is an authorization failure.
+/// Returns the command that grants permission to change ACLs, as a suffix for a message. It is
+/// empty unless `refusal` is an authorization failure.
 pub(crate) fn remedy(tools: &Tools, refusal: &Refusal) -> String {
     match refusal.code {
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {

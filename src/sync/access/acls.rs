@@ -1,14 +1,18 @@
-//! The job that syncs ACLs. The source ACLs that the configuration selects are created on the
-//! destination, and removed there when they are removed from the source. `domain::job_steps`
-//! decides which. An ACL that the state topic does not list as the mirror's is never touched.
+//! The periodic job that syncs ACLs. The source ACLs that the configuration selects are created on
+//! the destination, and removed there when they are removed from the source. `domain::job_steps`
+//! decides which. Each mirror keeps a list of the ACLs that it *owns* in the state topic, where
+//! truemirror stores its state. An ACL that is not on that list is never touched.
 //!
-//! Each round compares the ACLs of both clusters with that list. An ACL is listed before it is
-//! created, and delisted after it is removed. A crash in between leaves a listed ACL that does not
-//! exist, which the next round creates or delists. If all topics of a mirror are stopped, it has
-//! failed over, and its ACLs stay as they are.
+//! Each round of the job compares the ACLs of both clusters with that list. An ACL is listed before
+//! it is created, and delisted after it is removed. A crash in between leaves a listed ACL that
+//! does not exist, which the next round creates or delists. If mirroring is stopped for all topics
+//! of a mirror, it has failed over, and its ACLs stay as they are.
 //!
-//! Several mirrors into one destination can list the same ACL. The last one to delist it deletes
-//! it.
+//! Several mirrors into one destination can list (*claim*) the same ACL. The last one to delist it
+//! deletes it.
+//!
+//! A *fence* is a deny ACL that truemirror itself sets to keep clients off a standby cluster. It
+//! must never be synced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,10 +48,11 @@ use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 
-/// Thousands of ACLs take a while. The next round does the rest.
+/// The time limit of one round. Thousands of ACLs take a while, and the next round does the rest.
 const DEADLINE: Duration = Duration::from_secs(300);
 
-/// How long ACLs that may belong to a write fence wait for the source's state topic.
+/// How long after its start the job waits for the source's state topic to load. Only that topic
+/// tells whether a deny ACL on the source is a fence.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Copies the ACLs that fit `filter` until the mirror stops.
@@ -90,6 +95,7 @@ impl RoundStats {
 struct AclCopy {
     context: MirrorContext,
     filter: AclFilter,
+    /// The state topic of the source cluster, if it has one.
     upstream: Upstream,
     begun: Instant,
     /// The mirror's ACLs that the last round found unwanted. An ACL is removed only if two rounds
@@ -131,8 +137,8 @@ impl ReportedJob for AclCopy {
 }
 
 impl AclCopy {
-    /// True if at least one topic is not being stopped, and the source is still the cluster that
-    /// the mirror started with.
+    /// True if mirroring of at least one topic is not being stopped, and the source is still the
+    /// cluster that the mirror started with.
     fn is_due(&self) -> bool {
         self.context
             .has_topic(|desired| desired != DesiredState::Stopped)
@@ -198,7 +204,7 @@ impl AclCopy {
         held_back.map_or(Ok(()), |report| Err(AclError::failed(report)))
     }
 
-    /// All ACLs of both clusters.
+    /// Returns all ACLs of both clusters.
     async fn describe(
         &self,
         source: &Connection,
@@ -220,14 +226,17 @@ impl AclCopy {
         })
     }
 
-    /// `None` unless the mirror is part of a pair.
+    /// Returns the facts that decide which ACLs to sync if the mirror is part of a *pair*, two
+    /// mirrors in opposite directions. Returns `None` for a one-way mirror, or if the facts are
+    /// unknown.
     fn rules_of_pair(&self) -> Result<Option<PairedAcls>, AclError> {
         let Some(pairing) = self.context.states.pairing(&self.context.mirror) else {
             return Ok(None);
         };
 
         match pairing.acls() {
-            // A process that has just started does not know yet which cluster decides.
+            // A process that has just started has not read the source's state topic yet. So it does
+            // not know which cluster is active, and thus whose ACLs apply.
             None if pairing.link() == Link::Unreadable && self.begun.elapsed() < LOAD_TIMEOUT => {
                 Err(AclError::unreached("the state topic of the source"))
             }
@@ -289,7 +298,8 @@ impl AclCopy {
         }
     }
 
-    /// Takes the ACLs that another mirror wants out of `unwanted`, and off the list of this mirror.
+    /// Takes the ACLs that another mirror claims out of `unwanted`, so that they are not deleted,
+    /// and off the list of this mirror.
     async fn leave_to_others(
         &self,
         claims: &AclClaims,
@@ -305,8 +315,9 @@ impl AclCopy {
         }
         self.forget(claimed.clone()).await?;
 
-        // If two mirrors release an ACL at the same moment, neither would remove it. So each
-        // rereads the lists after its own write, and at least one of them finds the ACL unclaimed.
+        // If two mirrors delist an ACL at the same moment, each would leave it to the other, and
+        // neither would remove it. So each rereads the lists after its own write, and at least one
+        // of them finds the ACL unclaimed.
         let states = &self.context.states;
         if !states.read_to_end(self.context.request_timeout).await {
             self.own(claimed).await?;
@@ -324,7 +335,8 @@ impl AclCopy {
     }
 
     fn awaits_source_states(&self) -> bool {
-        // The first listing of the topics finds the source's state topic.
+        // Whether the source has a state topic at all is known only once its topics have been
+        // listed for the first time.
         let is_listed = !self.context.topics.borrow().topics.is_empty();
         let is_loading = self
             .upstream
@@ -333,8 +345,9 @@ impl AclCopy {
         (!is_listed || is_loading) && self.begun.elapsed() < LOAD_TIMEOUT
     }
 
-    /// The ACLs that were synced from the destination to the source. Syncing them back would
-    /// restore a revoked permission.
+    /// Returns the source ACLs that another mirror has synced there from our destination. Syncing
+    /// them back would restore a permission that was revoked on the destination. This is checked
+    /// only for a mirror with a topic prefix.
     async fn returning_acls(&self) -> Result<BTreeSet<AclRule>, AclError> {
         if self.context.source.view().prefix().is_empty() {
             return Ok(BTreeSet::new());
@@ -349,8 +362,8 @@ impl AclCopy {
         Ok(returning.unwrap_or_default())
     }
 
-    /// The source's deny ACLs that are not part of a fence. Copying a fence would lock clients out
-    /// after the next switch.
+    /// Returns the source's deny ACLs that are not fences. A synced fence would lock clients out
+    /// after they move to the destination.
     async fn denials_of_administrators(&self) -> Result<BTreeSet<AclRule>, AclError> {
         if self.awaits_source_states() {
             return Ok(BTreeSet::new());
@@ -360,7 +373,9 @@ impl AclCopy {
         let model = self.context.states.model();
         let fences = model.fence_rules(self.upstream.model());
 
-        // A fence loses its ACL before its record, so the ACLs are read again after the records.
+        // Read the ACLs again after the state records. A fence's ACL is deleted before its state
+        // record, so a fence that was just removed could otherwise look like an administrator's
+        // ACL.
         let denials = Denials {
             cluster: &self.context.source,
             timeout: self.context.request_timeout,
@@ -387,7 +402,8 @@ impl AclCopy {
             }
             self.create(connection, rules, stats).await?;
 
-            // While both clusters have active topics, an ACL is recorded only once it exists.
+            // While both clusters have active topics, some ACLs are listed only once they exist. A
+            // listed ACL that does not exist would be mistaken for one that was revoked here.
             if stats.refused == 0 {
                 self.own(owned_afterwards).await?;
             }
@@ -403,7 +419,8 @@ impl AclCopy {
         self.forget(changes.forget.into_iter().collect()).await
     }
 
-    /// Lists ACLs in the state topic as the mirror's. False if the mirror is being deleted.
+    /// Lists ACLs in the state topic as owned by this mirror. Returns false if the mirror is being
+    /// deleted.
     async fn own(&self, rules: Vec<AclRule>) -> Result<bool, AclError> {
         if rules.is_empty() {
             return Ok(true);
@@ -441,8 +458,8 @@ impl AclCopy {
                     copied += 1;
                 }
                 Err(refusal) => {
-                    // Forget the ACL: if an operator creates it by hand now, it is not the
-                    // mirror's.
+                    // Delist the ACL, so that it does not count as the mirror's if an operator now
+                    // creates it by hand.
                     if is_certainly_not_created(&refusal) {
                         not_created.push(rule.clone());
                     }

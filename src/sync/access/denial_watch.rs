@@ -21,13 +21,15 @@ use crate::jobs::context::MirrorContext;
 pub(super) struct DenialWatch {
     context: MirrorContext,
     policy: ReadOnlyPolicy,
-    /// The topics whose ACL existed at the last check. A state record alone does not prove that,
-    /// because the ACL's creation may have been interrupted.
+    /// The topics whose ACL existed at the last check. A topic's state record (its entry in
+    /// truemirror's state topic) does not prove that, because it is written first and the ACL's
+    /// creation may have been interrupted.
     seen: BTreeSet<Arc<str>>,
     next_look: Instant,
 }
 
-/// The stop of a topic removes its ACL.
+/// True if the topic should have the ACL now: its state record lists one, and mirroring is not
+/// stopped. Stopping makes the topic writable, so truemirror then removes the ACL itself.
 fn expects_acl(record: &TopicValue) -> bool {
     record.write_denied && may_take_over(record)
 }
@@ -46,7 +48,8 @@ impl DenialWatch {
         now >= self.next_look
     }
 
-    /// `changes` is the lock that truemirror holds while it creates or removes such ACLs.
+    /// Checks the ACLs once, and warns about removed ones. `changes` is the lock that truemirror
+    /// holds while it creates or removes such ACLs.
     pub(super) async fn look(&mut self, changes: &RwLock<()>) {
         self.next_look = Instant::now() + self.context.refresh_interval;
         if let Err(error) = Box::pin(self.report_removals(changes)).await {
@@ -60,8 +63,9 @@ impl DenialWatch {
             return Ok(());
         }
 
-        // The read model can lag behind a removal by truemirror itself. Under the lock, the
-        // coordinator's records show it.
+        // truemirror may have removed the ACL itself, and this process's cached view of the state
+        // records may not show that yet. So take the lock, and read the current state records, as
+        // the process that coordinates the mirror has them.
         let MirrorContext { states, mirror, .. } = &self.context;
         let _lock = changes.write().await;
         let (_, records) = states.records_here(mirror).await?;
@@ -80,14 +84,16 @@ impl DenialWatch {
                 .set_notes(mirror, removed.clone(), Note::FenceRemoved)
                 .await?;
         }
-        // Nothing creates this ACL again. Without its record, `fence_standby` fences the topic.
+        // With this policy, nothing creates the ACL again. So remove it from the state record. The
+        // `fence_standby` job skips a topic that lists this ACL, and can then protect the topic
+        // with its own ACLs.
         if self.policy == ReadOnlyPolicy::Detect {
             states.forget_denials(Arc::clone(mirror), removed).await?;
         }
         Ok(())
     }
 
-    /// The topics whose ACL has existed, and does not exist now.
+    /// Returns the topics whose ACL has existed, and does not exist now.
     async fn missing(&mut self) -> Result<Vec<Arc<str>>, AclError> {
         let mut records = self.context.states.model().topics(&self.context.mirror);
         records.retain(|_, record| expects_acl(record));
@@ -104,7 +110,9 @@ impl DenialWatch {
 
         let mut missing = Vec::new();
         for (topic, record) in records {
-            // The fence of a switch is adopted only if it exists.
+            // The ACL may be one that the opposite mirror left here in a switch (a planned move of
+            // the clients), and that this mirror has taken over. It takes over only an ACL that
+            // exists, so the ACL is known to have existed even if no check has seen it.
             let is_adopted =
                 self.policy == ReadOnlyPolicy::Detect && record.write_fences.taken.is_some();
             if existing.contains(&rule(&topic)) {

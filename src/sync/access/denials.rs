@@ -1,6 +1,7 @@
 //! Creates and removes *denials*, the ACLs that deny Write or Read on a topic, and waits until the
-//! brokers enforce the change. Write fences, read fences and read-only topics are built on this.
-//! The caller chooses and records the ACLs, and all ACLs in one call must deny the same operation.
+//! brokers enforce the change. truemirror uses them to keep producers and consumers off a cluster
+//! that is not active. The caller chooses the ACLs and lists them in truemirror's state topic. All
+//! ACLs in one call must deny the same operation.
 
 use std::collections::BTreeSet;
 use std::slice::from_ref;
@@ -52,8 +53,8 @@ impl Denials<'_> {
         Ok(ClusterAcls::new(rules.map_err(|error| self.error(&error))?))
     }
 
-    /// Checks the permission to change ACLs before any is recorded. Otherwise every round would
-    /// record ACLs that are then rejected.
+    /// Fails if truemirror is not permitted to change ACLs. Call it before listing an ACL in the
+    /// state topic. Otherwise every run of a job would list ACLs whose creation is then rejected.
     pub(crate) async fn require_alter(self) -> Result<(), AclError> {
         let connection = self.cluster.any(Lane::Control).await?;
         let cluster = describe_cluster(&connection, self.timeout).await;
@@ -85,8 +86,8 @@ impl Denials<'_> {
         rules.map_err(|error| self.error(&error))
     }
 
-    /// True if every broker lets us write to a topic that is denied to all users. Only super users
-    /// may.
+    /// True if every broker lets truemirror write to `topic`, which must have an ACL that denies
+    /// Write to all users. Only a superuser can do that.
     pub async fn is_exempt(self, topic: &Arc<str>) -> Result<bool, AclError> {
         let brokers: Vec<BrokerId> = self.cluster.leaders().brokers.keys().copied().collect();
         let answers = brokers
@@ -126,7 +127,8 @@ impl Denials<'_> {
     pub async fn remove(self, rules: &[AclRule]) -> Result<(), AclError> {
         let removed = self.delete(rules).await;
 
-        // A cluster that rejects ACL changes has also rejected the creation of a recorded denial.
+        // A cluster that rejects the removal may also have rejected the creation of a denial that
+        // the state topic lists. If none of the ACLs exists, there is nothing to remove.
         if matches!(removed, Err(AclError::Round(RoundError::Failed(_))))
             && let Some(example) = rules.first()
             && let Ok(existing) = self.existing_like(example).await

@@ -1,11 +1,12 @@
-//! A switch can leave a write fence (an ACL that denies Write to all users) on the old cluster. If
-//! a failover sends clients back there before the reverse mirror has taken over that fence, this
-//! file removes it. ACLs that are listed in a topic's state record are left to the stop of that
-//! topic.
+//! Removes leftover write fences in a failover. A *switch* (a planned move of the clients) can
+//! leave a *write fence*, an ACL that denies Write to all users, on the old cluster. Normally the
+//! reverse mirror takes that ACL over by listing it in the topic's state record, and removes it
+//! when mirroring of the topic is stopped. This file handles a failover that sends the clients back
+//! before that has happened.
 //!
-//! Only the other cluster's state topic can tell a fence from an identical ACL of an administrator,
-//! and that cluster may be down. A failover must make its topics writable, so the ACL stays only if
-//! it is known to be an administrator's.
+//! Only the state records on the other cluster can tell a fence from an identical ACL of an
+//! administrator, and that cluster may be down. A failover must make its topics writable, so the
+//! ACL stays only if it is known to be an administrator's.
 
 use std::sync::Arc;
 
@@ -42,7 +43,8 @@ pub enum LiftError {
     },
 }
 
-/// Removes the fences of these stopped topics.
+/// Removes the leftover fences from these topics, whose mirroring has been stopped. Does nothing
+/// for a mirror without a reverse mirror.
 pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<(), LiftError> {
     let mirror = &context.mirror;
     let Some(pairing) = context.states.pairing(mirror) else {
@@ -57,7 +59,8 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
     let existing = match denials.existing().await {
         Ok(existing) => existing,
         Err(AclError::NoAuthorizer(_)) => return Ok(()),
-        // A pair that may not read the ACLs of this cluster cannot have fenced it.
+        // If truemirror is not permitted to read the ACLs of this cluster, it cannot have set a
+        // fence there either.
         Err(AclError::Round(RoundError::Failed(_) | RoundError::Said(_))) => return Ok(()),
         Err(AclError::Round(RoundError::Unreached(error) | RoundError::Passing(error))) => {
             return Err(LiftError::Unread {
@@ -67,7 +70,8 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
         }
     };
 
-    // An ACL with a record is removed by the stop of its topic, or is a copy from the source.
+    // Skip the ACLs that the state records already account for. They are either removed when
+    // mirroring of their topic stops, or were synced from the source.
     let model = context.states.model();
     let copied = model.copied_acls(mirror);
     topics.retain(|topic| {
@@ -79,8 +83,9 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
         return Ok(());
     }
 
-    // If the records of the pair cannot be read, every remaining ACL counts as a fence: the
-    // failover must make the topics writable. The warning below tells the operator.
+    // If the reverse mirror's state records on the other cluster cannot be read, every remaining
+    // ACL counts as a fence: the failover must make the topics writable. The warning below tells
+    // the operator.
     if pairing.read_to_end().await {
         let fenced = pairing.their_fences();
         topics.retain(|topic| fenced.contains_key(topic));

@@ -19,7 +19,8 @@ use crate::jobs::context::MirrorContext;
 /// How long the result of a superuser test stays valid. Brokers read `super.users` only at startup.
 const TEST_LIFETIME: Duration = Duration::from_secs(600);
 
-/// The state topic stores the report for `status`, and has room for only a few names.
+/// The maximum number of resources that the report names. The report is stored in truemirror's
+/// state topic for `status`, where there is room for only a few names.
 const NAMES_IN_COMMAND: usize = 3;
 
 #[derive(Default)]
@@ -61,8 +62,9 @@ impl LockoutGuard {
         )))
     }
 
-    /// False if this cannot be determined, as for a superuser. A request without a response is an
-    /// error instead.
+    /// True if the destination allows everyone to use a resource without ACLs. False if this cannot
+    /// be determined, for example because truemirror is a superuser and is allowed everything
+    /// anyway. A request without a response is an error instead.
     async fn is_open(&mut self, context: &MirrorContext, acls: &Acls) -> Result<bool, AclError> {
         let reader = ClusterReader {
             cluster: &context.destination,

@@ -1,9 +1,9 @@
 //! The job that copies client quotas from the source to the destination. `domain::job_steps`
-//! decides which. If several mirrors share a destination, each records its source's quotas in the
-//! state topic as *claims*, so that they do not lower each other's values.
+//! decides which. If several mirrors share a destination, each stores its source's quotas in
+//! truemirror's state topic as *claims*, so that they do not lower each other's values.
 //!
-//! One loop for each mirror runs on the mirror's coordinator, while at least one topic is mirrored.
-//! After a failover the destination keeps its own quotas.
+//! The job runs once for each mirror, in the process that coordinates that mirror, while at least
+//! one topic is mirrored. After a failover the destination keeps its own quotas.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 pub async fn run(context: MirrorContext, client_id: Arc<str>) {
     let schedule = Schedule {
         interval: context.refresh_interval,
-        // Two connections and three responses.
+        // One run opens two connections and waits for three responses, each with this timeout.
         deadline: context.request_timeout.saturating_mul(5),
     };
     let job = QuotaCopy {
@@ -44,16 +44,16 @@ pub async fn run(context: MirrorContext, client_id: Arc<str>) {
     run_rounds(&context, JobName::Quotas, schedule, job).await;
 }
 
-/// For a mirror that copies no quotas: removes the claims of an earlier configuration, which would
-/// keep the quotas of other mirrors high.
+/// Runs instead of `run` for a mirror that copies no quotas. It removes the claims left from an
+/// earlier configuration, which would keep other mirrors from lowering those quotas.
 #[truemirror_host::boxed]
 pub async fn withdraw_claims(context: MirrorContext) {
-    // After an error the next round tries again.
+    // The result is ignored, because the next repetition retries after an error.
     let withdraw = || record_claims(&context, QuotaNotes::new());
     repeat_after_pause(&context, context.refresh_interval, withdraw).await;
 }
 
-/// Replaces the mirror's quota notes with `claimed`. Writes only the differences.
+/// Replaces the mirror's claims in the state topic with `claimed`. Writes only the differences.
 async fn record_claims(context: &MirrorContext, claimed: QuotaNotes) -> Result<(), Unavailable> {
     let mut recorded = context.states.model().quota_notes(&context.mirror);
     let mut changes = Vec::new();
@@ -70,7 +70,7 @@ async fn record_claims(context: &MirrorContext, claimed: QuotaNotes) -> Result<(
     context.states.note_quotas(&context.mirror, changes).await
 }
 
-/// How a round without an error has ended.
+/// How a run of the job has ended, if there was no error.
 enum QuotaRound {
     Copied,
     /// The source cannot list its quotas.
@@ -134,7 +134,8 @@ impl QuotaCopy {
                 round_error(&error, &self.context.destination.tools(), "DescribeConfigs")
             })?;
 
-        // A mirror that is alone at its destination needs no claims.
+        // A mirror needs to store claims only if another source is mirrored into the same
+        // destination.
         let model = self.context.states.model();
         let others = model.quota_claims(&self.context.mirror);
         let claimed = if others.is_empty() {

@@ -1,10 +1,12 @@
-//! Maintains the *read fence*: ACLs that deny Read to consumers on the standby, for pairs whose
-//! clients reach both clusters through one shared address. `domain::topics::read_fence` decides
-//! which principals to deny.
+//! Maintains the *read fence*: ACLs that deny Read to consumers on the standby cluster. It is used
+//! with the `shared_address` setting, where clients reach whichever cluster is active through one
+//! address. Without the fence, consumers would stay on the old cluster after a move, because
+//! mirroring keeps feeding it. `domain::topics::read_fence` decides which principals to deny.
 //!
-//! Each ACL is recorded in the state topic before it is created, and until after it is removed.
-//! Stopping a topic removes its fence, which needs only this cluster. This job removes all other
-//! fences that are no longer wanted, so it runs even without `shared_address`.
+//! Each ACL is listed in truemirror's state topic before it is created, and until after it is
+//! removed. When mirroring of a topic is stopped, as in a failover, its fence is removed, which
+//! needs only this cluster. This job removes all other fences that are no longer wanted, so it runs
+//! even without `shared_address`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,6 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub struct Settings {
+    /// The principals that may still read the standby.
     pub standby_readers: NamePatterns,
     /// The Kafka group of truemirror's processes.
     pub group: Arc<str>,
@@ -53,7 +56,8 @@ pub async fn run(context: MirrorContext, read_only: Arc<ReadOnly>, settings: Opt
     repeat(&context, job).await;
 }
 
-/// Removes the fences of the topics that `is_selected` selects, and then their notes.
+/// Removes the fences of the topics that `is_selected` selects, and then their entries in the state
+/// topic.
 pub(crate) async fn lift(
     states: &Handle,
     mirror: &Arc<str>,
@@ -67,7 +71,8 @@ pub(crate) async fn lift(
         return Ok(());
     }
 
-    // The job holds the lock from its note to its last ACL, so none appears after this removal.
+    // The job holds the lock exclusively from listing its ACLs in the state topic until it has
+    // created the last one. So none of the listed ACLs can be created after this removal.
     let _lock = read_only.shared_lock().await;
     denials.remove(&read_denials(&fences)).await?;
 
@@ -83,7 +88,8 @@ pub(crate) async fn lift(
 struct FenceInputs {
     /// The topics that should have a fence.
     topics: BTreeSet<Arc<str>>,
-    /// The mirror records an ACL before it creates it, so a new consumer is fenced in time.
+    /// The Allow ACLs that the mirror syncs from the source. They are listed in the state topic
+    /// before they are created, so a new consumer is fenced by the time it is granted Read.
     copied_grants: BTreeSet<AclRule>,
 }
 
@@ -93,6 +99,7 @@ struct FenceJob<'j> {
     settings: Option<&'j Settings>,
     checked: FenceInputs,
     next_check: Instant,
+    /// The last error that was logged, so that it is not repeated.
     warned: Option<String>,
 }
 
@@ -170,9 +177,10 @@ impl FenceJob<'_> {
         let MirrorContext { mirror, states, .. } = self.context;
         let denials = self.denials();
 
-        // The planner does not confirm a standby until a switch away from this cluster has passed
-        // its point of no return. This call can wait for the source, and a failover needs the lock,
-        // so the lock is taken last.
+        // `standbys` confirms for each topic that this cluster is its standby. It does not do so
+        // until a planned move away from this cluster can no longer be aborted. The call can wait
+        // for the source, which may be down, and a failover needs the lock. So the lock is taken
+        // only afterward.
         let standbys = standbys(self.context, inputs.topics.iter().cloned().collect()).await?;
         let recorded = states.read_fences_here(mirror).await?;
         let acls = denials.all_acls().await?.with(inputs.copied_grants.clone());
@@ -194,7 +202,8 @@ impl FenceJob<'_> {
             let denied = recorded.get(&topic).map_or(&[][..], Vec::as_slice);
             let has_acl = |principal: &Arc<str>| exists(&read_denial(&topic, principal));
 
-            // An administrator's ACL is not recorded, so a stop does not remove it.
+            // Leave out readers that an administrator's ACL already denies. That ACL must not be
+            // listed as ours, or it would be removed when mirroring stops.
             let mut readers = Readers::of(&acls, &topic, exemptions).named;
             readers.retain(|principal| denied.contains(principal) || !has_acl(principal));
             lacks_denials |= !readers.iter().all(has_acl);

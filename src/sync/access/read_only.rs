@@ -2,10 +2,11 @@
 //! an ACL that denies Write to everyone, and removes that ACL again. `domain::topics::read_only`
 //! decides which topics need it. ACLs that the mirror did not create are never touched.
 //!
-//! A job on the mirror's coordinator creates the ACLs in batches, soon after the topics have their
-//! config overrides. It checks the state topic often, and the ACLs rarely. For a stopped topic,
-//! `sync::topics` removes the ACL when it restores the configs. A lock serializes the two, so that
-//! a late request from the job cannot deny writes to a stopped topic.
+//! A job in the process that coordinates the mirror creates the ACLs in batches, soon after
+//! truemirror has prepared the topics for mirroring by overriding their configs. It checks
+//! truemirror's state topic for changes often, and the ACLs rarely. When mirroring of a topic is
+//! *stopped* to make it writable, `sync::topics` removes the ACL as it restores the configs. A lock
+//! serializes the two, so that a late request from the job cannot deny writes to a stopped topic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,11 +42,12 @@ use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 /// Pause between checks of the state topic.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 
-/// Thousands of ACLs take a while. The next round does the rest.
+/// The time limit of one run of the job. Thousands of ACLs take a while, and the next run does the
+/// rest.
 const DEADLINE: Duration = Duration::from_secs(300);
 
-/// How long a principal that is not a superuser is not tested again. Brokers read `super.users`
-/// only at startup.
+/// How long to wait before testing again whether truemirror's principal is a superuser, after
+/// finding that it is not. Brokers read `super.users` only at startup.
 const ORDINARY_FOR: Duration = Duration::from_secs(600);
 
 /// Pause before the next check if a cluster does not respond, or is not ready yet.
@@ -59,8 +61,8 @@ const OR_DETECT: &str = "or set mirror.read_only = \"detect\"";
 pub struct ReadOnly {
     context: MirrorContext,
     policy: ReadOnlyPolicy,
-    /// Exclusive while ACLs that deny Write are created. Removals share it, so that the stops of
-    /// many topics do not wait for each other.
+    /// Held exclusively while ACLs that deny Write are created. Removals share it, so that many
+    /// topics can be stopped without waiting for each other.
     lock: RwLock<()>,
 }
 
@@ -84,7 +86,7 @@ fn fail_if_refused(
 }
 
 impl ReadOnly {
-    /// Prepares this for one mirror. Sends no request yet.
+    /// Creates the instance for one mirror. Sends no request yet.
     pub fn new(context: MirrorContext, policy: ReadOnlyPolicy) -> Self {
         Self {
             context,
@@ -93,12 +95,12 @@ impl ReadOnly {
         }
     }
 
-    /// The lock to create ACLs that deny Write at the destination.
+    /// Takes the lock for creating deny ACLs on the destination.
     pub(crate) async fn exclusive_lock(&self) -> RwLockWriteGuard<'_, ()> {
         self.lock.write().await
     }
 
-    /// The lock to remove such ACLs.
+    /// Takes the lock for removing such ACLs.
     pub(crate) async fn shared_lock(&self) -> RwLockReadGuard<'_, ()> {
         self.lock.read().await
     }
@@ -191,8 +193,8 @@ impl ReadOnly {
         let responses = match delete_acls(connection, &rules, self.context.request_timeout).await {
             Ok(responses) => responses,
             Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
-                // Nobody is denied anything without an authorizer. The ACL may still be stored and
-                // apply under a new authorizer, but no request shows that.
+                // Nobody is denied anything without an authorizer. The ACL may still be stored, and
+                // would apply again if an authorizer is enabled, but no request can show that now.
                 warn!(
                     %mirror, ?topics,
                     "topics are writable: the destination has no authorizer any more. If you \
@@ -287,7 +289,7 @@ pub async fn run(read_only: Arc<ReadOnly>) {
 /// When to check the ACLs.
 #[derive(Debug)]
 struct CheckSchedule {
-    /// True after the test ACLs of an earlier process were removed.
+    /// True once the ACLs that an earlier process created for its superuser test have been removed.
     has_removed_probes: bool,
     /// The latest time of the next check.
     next: Instant,
@@ -326,11 +328,14 @@ impl CheckSchedule {
 
 struct MirroredTopic {
     name: Arc<str>,
+    /// The topic's entry in the state topic.
     record: TopicValue,
+    /// True if the config overrides of a mirrored topic have been applied.
     is_held: bool,
 }
 
-/// The ACL change that each topic needs. `denies` says whether truemirror denies writes.
+/// Returns the ACL change that each topic needs. `denies` says whether mirrored topics should have
+/// the deny ACL.
 fn actions(topics: &[MirroredTopic], denies: bool) -> impl Iterator<Item = (&Arc<str>, AclAction)> {
     topics.iter().map(move |topic| {
         let action = acl_action(denies, &topic.record, topic.is_held);
@@ -376,7 +381,8 @@ fn round_error(error: AclError) -> RoundError {
 }
 
 impl ReadOnlyCheck {
-    /// `None` if there is nothing to do, or it is not time.
+    /// Checks the ACLs and makes the needed changes. Returns `None` if there is nothing to do, or
+    /// if the next check is not due yet.
     async fn check(&mut self, now: Instant) -> Option<Result<(), RoundError>> {
         let interval = self.context.refresh_interval;
         if !self.checks.has_removed_probes {
@@ -390,7 +396,7 @@ impl ReadOnlyCheck {
             self.checks.has_removed_probes = true;
         }
 
-        // An error means that the sender has ended: nothing has changed.
+        // `has_changed` fails only if the sender is gone, which counts as no change.
         let has_changed = self.states_version.has_changed().unwrap_or(false)
             || self.context.topics.has_changed().unwrap_or(false);
         if !has_changed && now < self.checks.next {
@@ -403,7 +409,8 @@ impl ReadOnlyCheck {
             self.checks.pending.clear();
             self.checks.next = now + interval;
             self.context.jobs.rest(JobName::ReadOnly);
-            // The fence of a switch needs no action, but somebody can remove it.
+            // A topic may have a deny ACL that a planned move of the clients left on this cluster.
+            // That needs no action here, but truemirror must warn if somebody removes it.
             if self.denial_watch.is_due(now) {
                 self.denial_watch.look(&self.read_only.lock).await;
             }
@@ -418,12 +425,14 @@ impl ReadOnlyCheck {
             return None;
         }
 
-        // The policy creates a removed ACL again, so the watch comes first.
+        // Look for removed ACLs first. `enforce_policy` creates them again, which would hide the
+        // removal.
         self.denial_watch.look(&self.read_only.lock).await;
         Some(self.enforce_policy(&topics).await.map_err(round_error))
     }
 
-    /// The mirror's topics. Later changes count as new for the next check.
+    /// Returns the mirror's topics, and marks them as seen, so that only later changes trigger the
+    /// next check.
     fn read_topics(&mut self) -> Vec<MirroredTopic> {
         self.states_version.mark_unchanged();
         let prepared = Arc::clone(&self.context.topics.borrow_and_update());
@@ -439,7 +448,8 @@ impl ReadOnlyCheck {
             .collect()
     }
 
-    /// If truemirror cannot deny writes, it still removes its ACLs, and then reports the blocker.
+    /// Creates and removes ACLs as the policy requires. If truemirror cannot deny writes, it still
+    /// removes the ACLs that are due for removal, and then returns the reason as an error.
     async fn enforce_policy(&mut self, topics: &[MirroredTopic]) -> Result<(), AclError> {
         let is_configured = self.read_only.policy == ReadOnlyPolicy::Acl;
         let blocker = if is_configured {
@@ -468,7 +478,7 @@ impl ReadOnlyCheck {
         }
     }
 
-    /// Why truemirror cannot deny writes; `None` if it can.
+    /// Returns why truemirror cannot deny writes, or `None` if it can.
     async fn blocker(&mut self) -> Result<Option<String>, AclError> {
         if !self.is_principal_known() {
             let now_ms = (self.context.wall_clock_ms)();

@@ -1,7 +1,10 @@
-//! Implements `fence_standby`: keeps applications from writing to the standby, with one ACL that
-//! denies Write for each principal that is allowed to produce. It also warns if someone removes
-//! such an ACL. Stopping a topic removes its ACLs. The fence that a switch left is taken over by
-//! `sync/topics/hand_over.rs`, not here.
+//! Implements the `fence_standby` setting: keeps applications from writing to the standby cluster
+//! with a *fence*, one ACL that denies Write for each principal that is allowed to produce. The job
+//! also warns if someone removes such an ACL. Each ACL is listed in the topic's state record before
+//! it is created, and is removed when mirroring of the topic is stopped to make it writable.
+//!
+//! A *switch* (a planned move of the clients) can leave a fence of its own on the old cluster. The
+//! reverse mirror takes that one over in `sync/topics/hand_over.rs`, not here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +32,8 @@ use crate::jobs::periodic::{Pause, Periodic, repeat};
 const SPACING: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Runs until the mirror stops. Without `sets_fences`, only watches the fences of switches.
+/// Runs until the mirror stops. Without `sets_fences`, it creates no ACLs, and only watches the
+/// fences that switches have left.
 #[truemirror_host::boxed]
 pub async fn run(
     context: MirrorContext,
@@ -54,8 +58,9 @@ pub async fn run(
 #[derive(Default, PartialEq, Eq)]
 struct FenceInputs {
     topics: BTreeSet<Arc<str>>,
-    /// The mirror records an ACL before it creates it. So a new producer is fenced at about the
-    /// time that it is granted Write.
+    /// The Allow ACLs that the mirror syncs from the source. They are listed in the state topic
+    /// before they are created, so a new producer is fenced at about the time that it is granted
+    /// Write.
     copied_grants: BTreeSet<AclRule>,
 }
 
@@ -66,8 +71,10 @@ struct StandbyFence {
     sets_fences: bool,
     checked: FenceInputs,
     next_check: Instant,
-    /// The ACLs after the last check. An interrupted check can have recorded further ACLs.
+    /// The ACLs that existed after the last complete check. The state records can list more, if a
+    /// check was interrupted before it created them.
     applied: BTreeSet<AclRule>,
+    /// The last error that was logged, so that it is not repeated.
     warned: Option<String>,
 }
 
@@ -124,7 +131,8 @@ impl Periodic for StandbyFence {
 }
 
 impl StandbyFence {
-    /// The fences that switches in the other direction have set.
+    /// Returns the fences that switches of the opposite mirror have left on our destination, as a
+    /// fence ID for each topic.
     fn their_fences(&self) -> BTreeMap<Arc<str>, i64> {
         let pairing = self.pairing.as_ref();
         pairing
@@ -138,8 +146,9 @@ impl StandbyFence {
         let has_no_other_fence =
             their_fence.is_none_or(|id| record.write_fences.taken == Some(*id));
 
-        // Without a pair, only the config overrides show that a topic is mirrored and has no
-        // clients.
+        // A mirror that has an opposite mirror learns from `standbys` whether this cluster is the
+        // standby. For a one-way mirror, only truemirror's config overrides on the topic show that
+        // it is a mirrored copy without clients of its own.
         let is_copy = self.pairing.is_some() || record.may_be_denied();
 
         is_copy
@@ -149,7 +158,8 @@ impl StandbyFence {
             && (!record.write_fences.denied.is_empty() || (self.sets_fences && has_no_other_fence))
     }
 
-    /// The `Standby` proofs for the topics to fence. Empty if the job only watches.
+    /// Returns the topics that may be fenced, each with a `Standby` value that proves that this is
+    /// not its active cluster. Empty if the job only watches.
     async fn standbys(
         &self,
         topics: &BTreeSet<Arc<str>>,
@@ -162,7 +172,8 @@ impl StandbyFence {
     }
 
     async fn check(&mut self, due: &FenceInputs) -> Result<(), AclError> {
-        // This can wait for the source. A failover needs the lock, so the lock comes afterwards.
+        // This call can wait for the source, which may be down. A failover needs the lock, so the
+        // lock is taken only afterward.
         let standbys = self.standbys(&due.topics).await?;
 
         let MirrorContext {
@@ -177,8 +188,8 @@ impl StandbyFence {
             timeout: *request_timeout,
         };
 
-        // The records are read under the lock that a stop needs to remove ACLs. So no ACL is
-        // created for a topic that a stop has already made writable.
+        // The state records are read under the lock that stopping a topic needs to remove its ACLs.
+        // So no ACL is created for a topic that has already been made writable.
         let _lock = self.read_only.exclusive_lock().await;
         let (_, mut records) = states.records_here(mirror).await?;
         let their_fences = self.their_fences();
@@ -208,7 +219,9 @@ impl StandbyFence {
                 .into_iter()
                 .partition(|principal| exists(&denial(&name, principal)));
 
-            // A new principal of truemirror looks like an application until it has all permissions.
+            // After truemirror gets a new principal, that principal looks like an application until
+            // it has all of truemirror's permissions, and may have been fenced. Find such ACLs, to
+            // remove them.
             let is_own = |principal: &mut Arc<str>| {
                 writers
                     .as_ref()
@@ -220,7 +233,8 @@ impl StandbyFence {
                 .collect();
             against_truemirror.extend(own.iter().map(|principal| denial(&name, principal)));
 
-            // An ACL that an interrupted check has only recorded was not removed by anybody.
+            // A listed ACL that does not exist was not necessarily removed by somebody: an
+            // interrupted check may have listed it without creating it.
             let was_removed =
                 |principal| !self.sets_fences || self.applied.contains(&denial(&name, principal));
             if gone.iter().any(was_removed) {
@@ -243,7 +257,8 @@ impl StandbyFence {
             }
         }
 
-        // The ACLs are removed before their records, so that no ACL is left without a record.
+        // The ACLs are removed before the state records are updated, so that a crash leaves no ACL
+        // that is not listed.
         if !against_truemirror.is_empty() {
             denials.remove(&against_truemirror).await?;
             info!(%mirror, acls = against_truemirror.len(), "removed truemirror's own principal from the write fence");

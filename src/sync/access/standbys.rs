@@ -1,6 +1,8 @@
-//! Fencing a topic on the destination requires a `Standby` value, which proves that the destination
-//! is not the topic's active cluster. This file obtains these proofs for the jobs that set fences.
-//! In a pair, only `domain::failback::planner` can issue them.
+//! Decides which destination topics may be *fenced*, that is, get ACLs that deny clients access.
+//! Fencing requires a `Standby` value, which proves that the destination is not the topic's active
+//! cluster. This file obtains these proofs for the jobs that set fences. If two mirrors run in
+//! opposite directions, either cluster can be active, and only `domain::failback::planner` can
+//! issue them.
 
 use std::sync::Arc;
 
@@ -9,8 +11,9 @@ use truemirror_domain::failback::planner::{NoStandby, Standby};
 use super::acl_error::AclError;
 use crate::jobs::context::MirrorContext;
 
-/// The topics that may be fenced now. Returns a retriable error while the source's state topic or
-/// the configs of a destination topic have not been read.
+/// Returns those of `topics` that may be fenced now, each with its proof. Returns a retriable error
+/// while truemirror's state topic on the source, or the configs of a destination topic, have not
+/// been read.
 pub(super) async fn standbys(
     context: &MirrorContext,
     topics: Vec<Arc<str>>,

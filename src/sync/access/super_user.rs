@@ -7,9 +7,9 @@
 //! broker is asked to describe that group, and the ACL is then removed. Simpler requests come
 //! first, and may already rule out a superuser.
 //!
-//! The state topic lists the test ACL as the mirror's before it is created, and forgets it after it
-//! is removed, as for copied ACLs. If this process crashes in between, the next one removes the
-//! ACL.
+//! truemirror's state topic lists the test ACL as the mirror's before it is created, and until
+//! after it is removed, as for synced ACLs. If this process crashes in between, the next one finds
+//! the ACL there and removes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ use crate::jobs::polls::Polls;
 /// separately.
 const APPLIED_WITHIN: Duration = Duration::from_secs(15);
 
-/// Pauses between checks whether brokers apply it.
+/// The pauses between checks of whether a broker has applied an ACL change.
 const POLL_PAUSES: Backoff = Backoff {
     first: Duration::from_millis(20),
     cap: Duration::from_millis(500),
@@ -82,7 +82,8 @@ impl MirrorContext {
             return Ok(Principal::Ordinary(message));
         }
 
-        // The test ACL is recorded first, so that the next process removes it after a crash.
+        // The test ACL is listed in the state topic first, so that the next process removes it
+        // after a crash.
         let mirror = Arc::clone(&self.mirror);
         let rules = vec![rule.clone()];
         let written = self.states.own_acls(mirror, rules, now_ms).await?;
@@ -166,7 +167,8 @@ impl MirrorContext {
         let is_allowed = may_describe_group(connection, group, self.request_timeout).await;
         let is_allowed = is_allowed.map_err(|error| at_destination(&self.destination, &error))?;
 
-        // The response counts only if the ACL existed before and after it.
+        // The response proves something only if the ACL existed both before and after it, so check
+        // that it is still there.
         let shown = describe_acls_like(connection, rule, false, self.request_timeout).await;
         let shown = shown.map_err(|error| at_destination(&self.destination, &error))?;
         if !shown.contains(rule) {
@@ -188,7 +190,8 @@ impl MirrorContext {
         self.remove_probes(&connection, &left).await
     }
 
-    /// Removes test ACLs, and then their records. Each names a random group that nobody uses.
+    /// Removes test ACLs, and then their entries in the state topic. Each ACL names a random group
+    /// that nobody uses.
     async fn remove_probes(
         &self,
         connection: &Connection,

@@ -1,9 +1,9 @@
 //! A simulated scenario in which teams keep creating, deleting and recreating topics, while the
 //! operator excludes topics, sites go down, and the applications move between the clusters.
 //!
-//! The invariant: a record that has reached the standby stays in some topic until `keep_deleted`
-//! has passed since its topic was deleted. Unless the applications move, the pair needs no
-//! operator.
+//! The invariant: a record that has reached the standby cluster stays in some topic until the time
+//! in the `keep_deleted` setting has passed since its topic was deleted. Unless the applications
+//! move, the two mirrors (one in each direction) need no operator.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -30,6 +30,7 @@ const TEMPORARY: [&str; 3] = ["t1", "t2", "t3"];
 const ALL_TOPICS: &str = "t.*";
 const WITHOUT_T3: &str = "t[012].*";
 
+/// The state of one run of the scenario.
 struct Week<'w> {
     operator: Operator<'w>,
     world: &'w World,
@@ -191,7 +192,7 @@ impl Week<'_> {
         self.switch().await;
     }
 
-    /// Each topic of the active cluster has an identical copy.
+    /// Checks that each topic of cluster 0, the active one, has an identical copy on cluster 1.
     fn has_equal_topics(&self) -> Result<(), String> {
         for topic in TEMPORARY.into_iter().chain([PERMANENT]) {
             let [original, copy] = [0, 1].map(|side| records_of(&self.world.clusters[side], topic));
@@ -213,7 +214,8 @@ impl Week<'_> {
         }
     }
 
-    /// The truemirror processes at a site go down, with or without its brokers.
+    /// Takes the truemirror processes that run next to cluster `side` down for a while, with or
+    /// without its brokers.
     async fn outage(&self, side: usize) {
         self.stop_site(side, chance(50)).await;
         sleep(millis_below(one_of(&[5_000, 60_000]))).await;

@@ -1,6 +1,6 @@
 //! A simulated scenario in which a mirror runs on three hosts, and network paths between hosts and
-//! brokers fail. One host keeps all its connectivity, so mirroring, a switch and a failover must
-//! work as if that host ran alone.
+//! brokers fail. One host keeps all its connectivity, so mirroring, a planned switch to the other
+//! cluster and a failover must work as if that host ran alone.
 
 use tokio::time::sleep;
 use tracing::info;

@@ -15,23 +15,25 @@ use crate::journey::pipeline::{Pipeline, STAGES};
 use crate::journey::statements::{findings, has_stopped, verdicts};
 use crate::journey::world::{Events, World};
 
-/// The words of the finding before and after a failover.
+/// The text by which the warning about skipped work is recognized, both before and after a
+/// failover.
 const WARNING: &str = "may skip work";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trouble {
-    /// All transactions are shorter than `max_wait`, and nothing fails. No topic may be reported.
+    /// All transactions are shorter than `max_wait`, the longest time that offset sync waits for
+    /// lagging records, and nothing fails. No topic may be reported.
     None,
     /// Processes are killed, and brokers go down.
     Faults,
-    /// The same, and a transaction can outlast the wait.
+    /// Like `Faults`, and a transaction can last longer than `max_wait`.
     LongTransactions,
-    /// The same, and an output is paused.
+    /// Like `Faults`, and the mirroring of an output topic is paused.
     Pause,
 }
 
 fn is_named(topic: &str, stop: &Outcome) -> bool {
-    // The further lines of a warning are indented.
+    // The continuation lines of a warning are indented. Join them to its first line.
     let errors = stop.errors.replace("\n  ", " ");
     let mut warnings = errors.lines();
     warnings.any(|warning| warning.contains(WARNING) && warning.contains(topic))
@@ -61,7 +63,8 @@ impl<'w> Operator<'w> {
         ]);
         info!(?trouble, "the pipeline starts");
 
-        // The world needs one topic of its own applications, which stay quiet.
+        // The rest of the simulation needs at least one topic of its standard applications. They
+        // write nothing in this scenario.
         world.applications.borrow_mut().add_topic_with(&[]);
         let pipeline = RefCell::new(Pipeline::new(source, longest_transaction));
         let work = async {
@@ -80,7 +83,8 @@ impl<'w> Operator<'w> {
         let has_died = chance(80);
         if has_died {
             operator.lose_sources(&[mirror]).await;
-            // The operator can take longer for the decision than the owners delay their trims.
+            // truemirror waits for a while before it deletes records on the standby that the source
+            // has purged. The operator can take longer than that to decide on a failover.
             sleep(millis_below(one_of(&[1_000, 90_000]))).await;
         }
         if chance(20) {
@@ -127,7 +131,8 @@ impl<'w> Operator<'w> {
         .await;
 
         if trouble == Trouble::None {
-            // Topics are reported during their initial copy, until it has caught up.
+            // `status` warns about a topic during its initial sync, so wait until that has caught
+            // up.
             self.repeat_until_ok(async || match self.topics_in_status().await {
                 named if named.is_empty() => Ok(()),
                 named => Err(format!("status still names {named}")),
@@ -145,7 +150,8 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The topics of the findings `commits-ahead`, as one text.
+    /// Returns, as one string, the topics for which `status` warns that consumer offsets are ahead
+    /// of the mirrored records (the code `commits-ahead`).
     async fn topics_in_status(&self) -> String {
         let mirror = &self.world.mirrors[0];
         let has_verdict = |status: &Outcome| {

@@ -2,7 +2,9 @@
 //! through failovers and failbacks, and checks truemirror's guarantees after each step.
 //!
 //! The mirrors form a ring of two or three clusters. The *chain* is the part that leads away from
-//! the active cluster.
+//! the active cluster. A failover *stops* the mirrors of the chain, which makes the mirrored topics
+//! writable. If a destination has diverged, the next start *repairs* it, by truncating or
+//! recreating its topics as the `on_divergence` setting says.
 
 pub(super) mod churn;
 mod cut_paths;
@@ -34,7 +36,8 @@ use super::world::{Events, World, abort_open_transactions};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::kafka::Kafka;
 
-/// The longest time that a step may take while processes are killed, and again without kills.
+/// The longest time that a step may take while processes are killed at random. After that, the step
+/// gets the same time again without kills.
 const STEP_LIMIT: Duration = Duration::from_secs(90);
 
 const POLL_PAUSE: Duration = Duration::from_millis(700);
@@ -43,7 +46,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(700);
 enum Failover {
     /// As in the runbook: the operator waits for the last records and offsets.
     Planned,
-    /// As planned, but with a backlog, and the source is down for a few seconds during the stop.
+    /// Like `Planned`, but the mirror lags, and the source is down for a few seconds during the
+    /// `stop` command.
     Interrupted,
     /// The source is up, and the operator does not wait.
     Hasty,
@@ -63,7 +67,7 @@ enum Losses {
 /// A mirror with the processes that run it.
 type Mirror = RefCell<Deployment>;
 
-/// The reason in a row of `describe --json`.
+/// Returns the message in a row of `describe --json` that says why the partition fails or waits.
 fn reason(row: &Value) -> &str {
     row["errorMessage"].as_str().unwrap_or_default()
 }
@@ -86,7 +90,7 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The whole journey: two or three failovers, each with its failback.
+    /// Runs a whole journey: two or three failovers, each with its failback.
     pub(super) async fn travel(world: &'w World) {
         let mut operator = Self::new(world);
         operator.start_applications();
@@ -126,7 +130,8 @@ impl<'w> Operator<'w> {
         })
     }
 
-    /// The judge of a mirror that must copy all topics whole.
+    /// Returns a `Judge`, which checks that the commands tell the truth about a mirror. It expects
+    /// the mirror to copy all records of all topics.
     fn judge(&self, mirror: &'w Mirror, step: &'static str) -> Judge<'w> {
         Judge {
             world: self.world,
@@ -136,14 +141,14 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// Judges the statements about each mirror of the chain.
+    /// Checks what the commands print about each mirror of the chain.
     async fn judge_chain(&self, step: &'static str) {
         for mirror in self.chain() {
             Box::pin(self.judge(mirror, step).hear()).await;
         }
     }
 
-    /// Starts the processes of a mirror, and judges their first statements.
+    /// Starts the processes of a mirror, and checks what the commands print right afterward.
     async fn judge_new_processes(&self, judge: &Judge<'_>) {
         judge.mirror.borrow_mut().is_installed = true;
         // Killed processes need a moment to close their ports.
@@ -153,7 +158,7 @@ impl<'w> Operator<'w> {
         Box::pin(judge.hear()).await;
     }
 
-    /// Stops all topics with `--wait`, and judges the result.
+    /// Stops all topics with `--wait`, and checks what the command reports.
     async fn stop_and_wait(&self, judge: &Judge<'_>) {
         let before = judge.before();
         let words = format!("stop {WAITING_STOP}");
@@ -202,7 +207,7 @@ impl<'w> Operator<'w> {
         .await
     }
 
-    /// The partitions in `describe --json`.
+    /// Returns the rows of `describe --json`, one for each partition.
     async fn describe(&self, mirror: &Mirror) -> Vec<Value> {
         let outcome = self
             .repeat_command(mirror, "describe --json", Outcome::is_done)
@@ -226,7 +231,9 @@ impl<'w> Operator<'w> {
             destination.state().destroyed.clear();
             let has_blocker = self.may_differ && chance(10) && self.add_blocker(mirror);
 
-            // Retention and compaction between a plan and its run would outdate the plan.
+            // The output of `truemirror plan` is compared below with what the mirror then deletes.
+            // Retention and compaction in between would outdate the plan, so only quiet runs, which
+            // have neither, compare it.
             let is_quiet = chance(50);
             self.world
                 .events
@@ -257,8 +264,9 @@ impl<'w> Operator<'w> {
                 "a way back without a difference destroys records: {destroyed:?}"
             );
 
-            // An upload to tiered storage before an earlier failover also blocks a repair. The
-            // operator has then changed the policy for which the plan was made.
+            // Segments that were uploaded to tiered storage before an earlier failover also block a
+            // truncation. The operator has then changed `on_divergence`, so the plan was made for
+            // another policy.
             let has_blocker = has_blocker || mirror.borrow().settings().on_divergence != policy;
             let outdated = self.check(mirror, |clusters| {
                 clusters.may_have_converged(&planned_logs)
@@ -283,7 +291,9 @@ impl<'w> Operator<'w> {
         self.world.events.set(Events::All);
     }
 
-    /// Blocks the mirror's repair policy on its destination. True if that succeeded.
+    /// Makes the mirror's kind of repair impossible on its destination: it uploads segments to
+    /// tiered storage to prevent a truncation, or denies the creation of topics to prevent
+    /// recreating them. True if that succeeded.
     fn add_blocker(&self, mirror: &Mirror) -> bool {
         let mirror = mirror.borrow();
         if mirror.settings().on_divergence == "truncate" {
@@ -305,7 +315,8 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// Follows the remedy in the reason for a blocked deletion or truncation.
+    /// Follows the advice in `reason`, the message of a partition whose deletion or truncation is
+    /// blocked.
     async fn remove_blocker(&self, mirror: &Mirror, reason: &str) {
         if reason.contains("to give it up for the incomplete copy") {
             assert!(
@@ -348,7 +359,8 @@ impl<'w> Operator<'w> {
     }
 
     /// Waits until each partition of the applications is MIRRORING. Starts the topics that an
-    /// earlier failover has stopped, unless the mirror has a pair.
+    /// earlier failover has stopped. A mirror that is paired with its opposite direction needs that
+    /// only if it cannot tell which cluster is active for a topic.
     async fn await_mirroring(&self, mirror: &Mirror, announced: &mut Announcements) {
         let partitions = self.world.applications.borrow().partitions();
         self.repeat_until_ok(async || {
@@ -398,8 +410,9 @@ impl<'w> Operator<'w> {
         mirror.borrow_mut().has_stopped_topics = false;
     }
 
-    /// Approves the repair of the topics that the applications have created on the destination of
-    /// a one-way mirror. Any topic that a command has announced must need no further approval.
+    /// Approves the repair of the topics that the applications have created on the destination of a
+    /// one-way mirror. Topics whose repair `plan` or a dry run has already shown (`announced`) are
+    /// left out, because they must not need another approval.
     async fn approve_unannounced(
         &self,
         mirror: &Mirror,
@@ -427,8 +440,9 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// After an unplanned failover, the applications create a topic again that was too new for the
-    /// mirror. No record of the pair says which of the two topics is the original.
+    /// True if truemirror cannot tell which cluster has the original of a topic. That happens if a
+    /// topic was too new to be mirrored before an unplanned failover, and the applications then
+    /// created it again. Neither cluster's stored state says which of the two is the original.
     async fn has_undecided_topic(&self, mirror: &Mirror) -> bool {
         let outcome = self
             .repeat_command(mirror, "describe", Outcome::is_done)
@@ -438,11 +452,13 @@ impl<'w> Operator<'w> {
             .contains("neither cluster has been made active")
     }
 
-    /// The time between two failovers.
+    /// Spends the time between two failovers, sometimes with an incident: the source loses its
+    /// newest records, a typo deselects all topics, or the processes restart.
     async fn watch_mirrors(&mut self) {
         sleep(millis_below(5_000)).await;
         let settings = self.chain()[0].borrow().settings();
-        // The end of a chain does not follow a topic that its source has recreated.
+        // In a chain of three clusters, the last one does not follow when the middle one deletes
+        // and recreates a topic.
         let may_recreate = self.chain().len() == 1;
         let is_repaired = match settings.on_divergence {
             "truncate" => may_recreate || !self.world.has_uploads(),
@@ -483,7 +499,8 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The applications wait until all copies have their records and offsets.
+    /// Pauses the applications, and waits until every cluster of the chain has their records and
+    /// consumer offsets.
     async fn await_equal_copies(&self) {
         info!("the operator waits for equal copies");
         self.world.applications.borrow_mut().end_transactions();
@@ -492,7 +509,7 @@ impl<'w> Operator<'w> {
         for mirror in self.chain() {
             self.repeat_until_ok(async || {
                 let equal = self.check(mirror, |clusters| clusters.has_equal_records());
-                // Tiered storage prevents a truncation, and the reason gives the remedy.
+                // Tiered storage can prevent a truncation. The partition's message says what to do.
                 if equal.is_err() && self.world.has_uploads() {
                     self.remove_blockers(mirror, &self.describe(mirror).await)
                         .await;
@@ -560,8 +577,8 @@ impl<'w> Operator<'w> {
             self.world.applications.borrow_mut().stop();
         }
         self.may_differ |= self.world.applications.borrow().has_open_transaction();
-        // The retention of a stopped cluster in the middle can remove records that the end of the
-        // chain lacks.
+        // Once mirroring to the middle cluster has stopped, its retention can remove records that
+        // the end of the chain has not received.
         self.may_differ |= !others.is_empty() && self.world.has_retention();
 
         if failover == Failover::Unplanned {
@@ -571,8 +588,8 @@ impl<'w> Operator<'w> {
         } else {
             for mirror in &chain {
                 self.stop(mirror, losses).await;
-                // The offsets stay taken at the source, also if their records are aborted or have
-                // expired.
+                // Unmirrored offsets make the logs differ even if their records are aborted or have
+                // expired, because the source cannot use those offsets again.
                 self.may_differ |=
                     !is_exact && self.check(mirror, |clusters| clusters.lacks_offsets());
             }
@@ -604,9 +621,10 @@ impl<'w> Operator<'w> {
         sleep(millis_below(3_000)).await;
     }
 
-    /// With `rescue = false`, the failback removes all records that the end of the chain is
-    /// missing. The stop of the last mirror has reported an unknown loss, which includes the
-    /// records that never reached the middle of the chain.
+    /// Marks the records that the end of the chain is missing as no longer needed, if
+    /// `rescue = false`. With that setting, the failback removes them without saving them. The
+    /// operator was warned: stopping the last mirror has reported an unknown loss, which includes
+    /// the records that never reached the middle of the chain.
     fn give_up_unsaved(&self, first: &Mirror, last: &Mirror) {
         if last.borrow().settings().rescue {
             return;
@@ -621,7 +639,8 @@ impl<'w> Operator<'w> {
         applications.expire(lost);
     }
 
-    /// The mirror whose processes run at a cluster's site.
+    /// Returns the mirror whose processes run next to `cluster`, which is the mirror that writes to
+    /// it.
     fn mirror_at_site_of(&self, cluster: &Kafka) -> &'w Mirror {
         let mut mirrors = self.world.mirrors.iter();
         mirrors
@@ -670,10 +689,11 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// Stops a mirror. The forecast and the log must count each record that the copy lacks then.
+    /// Stops a mirror. If records are lost, the dry run before must have predicted a loss, and
+    /// truemirror must have logged a warning.
     async fn stop(&mut self, mirror: &'w Mirror, losses: Losses) {
-        // The commands take time, in which the mirror catches up or finds its source dead. Most
-        // stops must work without that.
+        // The commands that `hear` runs take time, in which the mirror catches up or finds its
+        // source dead. They run only sometimes, because a stop must also work without that time.
         let judge = self.judge(mirror, "at a stop");
         if chance(25) {
             Box::pin(judge.hear()).await;
@@ -745,9 +765,10 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// Forgets a stopped mirror and ends its processes.
+    /// Deletes a stopped mirror with the `delete` command, and ends its processes.
     async fn remove(&self, mirror: &Mirror) {
-        // A restarted process would start the mirror again from scratch.
+        // Suspend the random kills, because a restarted process would start the mirror again from
+        // scratch.
         let events = self.world.events.replace(Events::None);
         let is_gone = |outcome: &Outcome| {
             outcome.is_done() || format!("{outcome:?}").contains("UNKNOWN_CLUSTER_MIRROR")
@@ -762,7 +783,7 @@ impl<'w> Operator<'w> {
     }
 }
 
-/// A cluster returns as it was. The processes at its site have kept running.
+/// Restarts a cluster with its data intact. The truemirror processes next to it keep running.
 async fn restart(cluster: &Kafka) {
     cluster.kill().await;
     cluster.change(abort_open_transactions);

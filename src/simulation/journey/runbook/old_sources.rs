@@ -1,8 +1,10 @@
 //! A simulated scenario with a long-lived source cluster, whose logs start far above offset 0 and
-//! are mostly compaction holes. The operator mirrors it, lets an outage cause gaps, and fails over.
+//! consist mostly of offsets that compaction has emptied (*holes*). The operator mirrors it, lets
+//! records expire unmirrored during an outage (*gaps*), and fails over.
 //!
 //! To keep offsets identical, truemirror must *fill* the offsets without records on the
-//! destination. Each `mirror.fill.method` may use only its own techniques.
+//! destination, with placeholder records or by skipping them. Each `mirror.fill.method` may use
+//! only its own techniques.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +20,8 @@ use crate::journey::applications::{GROUPS, VERSIONED};
 use crate::journey::world::{Events, World};
 use crate::kafka::{Cleaner, Commit, Fill, Kafka, State};
 
-/// Above `prefix_limit`, so it can be reached only by skipping offsets.
+/// A log start offset above the `prefix_limit` setting. That is too far to reach by appending
+/// placeholder records, so the destination must skip offsets.
 const FAR: i64 = 300_000_000_000;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -26,8 +29,8 @@ const HOUR_MS: i64 = 3_600_000;
 /// A group that has consumers at the destination only.
 const READER: &str = "reader";
 
-/// truemirror considers a cleaner stuck after ten minutes. Kills can delay the start of that
-/// period.
+/// How long the scenario leaves the destination's log cleaner stuck. truemirror reports a stuck
+/// cleaner after ten minutes, and killed processes can delay the start of that period.
 const STUCK: Duration = Duration::from_secs(720);
 
 /// When truemirror encounters offsets without records.
@@ -66,7 +69,8 @@ impl<'w> Operator<'w> {
         }
 
         world.clusters[1].state().groups.remove(READER);
-        // The failback must treat the filled logs as identical, because the policy is "fail".
+        // The failback must treat the filled logs as identical. `on_divergence` is "fail", so any
+        // difference would make it fail.
         Box::pin(operator.fail_over()).await;
         Box::pin(operator.start_mirrors()).await;
         sleep(millis_below(5_000)).await;
@@ -74,7 +78,7 @@ impl<'w> Operator<'w> {
         ways
     }
 
-    /// The mirror of the old cluster.
+    /// Returns the mirror whose source is the long-lived cluster.
     fn first(&self) -> &'w Mirror {
         &self.world.mirrors[0]
     }
@@ -115,7 +119,8 @@ impl<'w> Operator<'w> {
         (0..below(10)).for_each(|_| self.world.let_applications_work(Events::All));
     }
 
-    /// The source has advanced by this many offsets, and retention has removed all of its records.
+    /// Advances the source's log by this many offsets, and then lets retention remove all of its
+    /// records.
     fn move_start(&self, partition: &TopicPartition, offsets: i64) {
         info!(%partition, offsets, "the start of a log moves behind its end");
         self.world
@@ -143,7 +148,8 @@ impl<'w> Operator<'w> {
                 _ => begun_ms - left * 5 * HOUR_MS,
             };
             applications.borrow_mut().write_with_hole(partition, time);
-            // A broker rolls its segments by the times of the records.
+            // Let the clock advance, because a broker rolls its segments by the timestamps of the
+            // records.
             sleep(Duration::from_millis(10)).await;
         }
 
@@ -157,7 +163,7 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The processes are down while the source receives records and deletes them.
+    /// Kills the processes, and then lets the source receive records and delete them.
     async fn leave_gaps(&self, has_reader: bool) {
         info!(has_reader, "an outage begins");
         self.world.events.set(Events::None);
@@ -186,8 +192,8 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// Starts the processes, and waits until they have passed all offsets. False if the operator
-    /// has stopped the mirror in the middle.
+    /// Starts the processes, and waits until the destination has reached the source's end offsets.
+    /// Returns false if the operator has stopped the mirror in the middle instead.
     async fn fill(&mut self) -> bool {
         let world = self.world;
         let mirror = self.first();
@@ -217,7 +223,9 @@ impl<'w> Operator<'w> {
 
         self.repeat_until_ok(async || self.check(mirror, |clusters| clusters.has_reached(&ends)))
             .await;
-        // From here on each partition has been MIRRORING, so no later stop may leave a prefix.
+        // Add no more partitions, so that from here on each one has been MIRRORING. No later stop
+        // of the mirror may then leave placeholder records for the offsets below the source's log
+        // start.
         world.may_grow.set(false);
         self.await_mirroring(mirror, &mut Announcements::default())
             .await;
@@ -247,14 +255,15 @@ impl<'w> Operator<'w> {
         .await;
     }
 
-    /// The cleaner is stuck for a while. After a long time, a WARN and the reason of each partition
-    /// with fillers must mention it.
+    /// Leaves the destination's log cleaner stuck for a while, and then repairs it. After a long
+    /// time, a WARN in the log must mention the cleaner, and so must the message of each partition
+    /// that still has placeholder records.
     async fn repair_cleaner(&self) {
         let world = self.world;
         let destination = &self.world.clusters[1];
         sleep(Duration::from_secs(30)).await;
 
-        // The source can die at any moment of a fill.
+        // The source can die at any moment of a fill, so consumer offsets must be synced already.
         let committed = world.clusters[0].state().group(GROUPS[0]).offsets.clone();
         self.repeat_until_ok(async || {
             let copied = destination.state().group(GROUPS[0]).offsets.clone();
@@ -293,7 +302,7 @@ impl<'w> Operator<'w> {
         destination.state().cleaner = Some(Cleaner::On);
     }
 
-    /// Each method may use only its own techniques.
+    /// Asserts that the configured fill method is allowed to use the technique `fill`.
     fn assert_allowed(&self, phase: FillPhase, fill: Fill, has_reader: bool) {
         let method = self.method();
         let cleaner = self.world.clusters[1].state().cleaner;

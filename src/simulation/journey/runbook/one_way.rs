@@ -34,7 +34,8 @@ fn log_of(cluster: &Kafka, topic: &str, index: i32) -> Result<LogContent, String
     })
 }
 
-/// `start` is the value of `topics.start`.
+/// Returns the offset at which the copy of each partition must begin. `start` is the value of
+/// `topics.start`.
 fn expected_starts(world: &World, start: &str) -> Starts {
     let first_offset = |name: &TopicPartition| {
         if start == "latest" {
@@ -52,7 +53,8 @@ fn expected_starts(world: &World, start: &str) -> Starts {
         .collect()
 }
 
-/// Each copy must begin at its start, and have all committed records from there on.
+/// Checks that each mirrored partition begins at its offset in `starts`, and has all committed
+/// records from there on.
 fn compare_copies(world: &World, prefix: &str, starts: &Starts) -> Result<(), String> {
     for (name, first) in starts {
         let original = log_of(&world.clusters[0], &name.topic, name.partition)?;
@@ -71,7 +73,8 @@ fn compare_copies(world: &World, prefix: &str, starts: &Starts) -> Result<(), St
     Ok(())
 }
 
-/// A consumer offset before the start of a copy must be synced as that start.
+/// Asserts that the consumer offsets are synced. An offset below the start of the mirrored
+/// partition must have been raised to that start.
 fn assert_offsets_are_synced(world: &World, prefix: &str, starts: &Starts) {
     let commits = world.clusters[0].state().group(GROUPS[0]).offsets.clone();
     for (name, commit) in commits {
@@ -155,8 +158,8 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The failback must keep the records before the late start, even through an outage of its
-    /// source.
+    /// Starts the reverse mirror. It must not delete the records from before the late start, which
+    /// only the original cluster has, even if the reverse mirror's source has an outage.
     async fn fail_back_after_late_start(&self) {
         let reverse_mirror = &self.world.mirrors[1];
         let copy = &self.world.clusters[1];

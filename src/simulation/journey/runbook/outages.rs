@@ -1,5 +1,7 @@
-//! A simulated planned `stop` with a backlog, during which the source's listeners are down for a
-//! few seconds, as when a load balancer restarts. The stop must still mirror every record.
+//! A simulated planned `truemirror stop`, which waits for the last records and then makes the
+//! mirrored topics writable. The mirror has a backlog, and the source's listeners are down for a
+//! few seconds during the command, as when a load balancer restarts. Every record must still be
+//! mirrored.
 
 use std::time::Duration;
 
@@ -21,10 +23,11 @@ const FETCH_TIME: Duration = Duration::from_millis(200);
 const OUTAGE_BEGINS: Duration = Duration::from_secs(3);
 
 impl<'w> Operator<'w> {
-    /// Also stops the applications.
+    /// Builds up a backlog, stops the applications, and then stops the mirror during a short outage
+    /// of its source.
     pub(super) async fn stop_through_outage(&self, mirror: &'w Mirror) {
-        // A stop that begins only during the outage may conclude that the source is dead. So killed
-        // processes restart first, and no other one is killed.
+        // A `stop` that begins only during the outage may conclude that the source is dead. To let
+        // it begin on time, suspend the random kills and wait for killed processes to restart.
         let events = self.world.events.replace(Events::None);
         sleep(Duration::from_secs(5)).await;
         self.await_equal_copies().await;

@@ -1,6 +1,7 @@
 //! A simulated operator who fixes problems only by following the *remedies* that
-//! `truemirror status` prints. This tests that the printed advice is sufficient and safe. The
-//! operator knows where the applications run, but never inspects a cluster or a log.
+//! `truemirror status` prints with each problem (*finding*). This tests that the printed advice is
+//! sufficient and safe. The operator knows where the applications run, but never inspects a cluster
+//! or a log. There are two mirrors, one in each direction.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,25 +19,27 @@ use crate::chance::below;
 use crate::chance::chance;
 use crate::journey::statements::{self, Remedy};
 
+/// The extra settings of both mirrors: sync the readers' ACLs, and deny writes on the standby.
 pub(super) const KEYS: &str =
     "acls.include = ['TOPIC;t.*;*;*;User:reader.*']\npolicy.fence_standby = true";
 
 /// A remedy must have helped after this time. It is longer than each `metadata_refresh_interval`.
 const HELPING_TIME: Duration = Duration::from_secs(45);
 
-/// A remedy may be rejected this often, because its finding may be gone or the direction may be
-/// changing.
+/// A remedy may be rejected this often, because its finding may be gone by then, or the direction
+/// of mirroring may be changing.
 const MOST_REFUSALS: usize = 2;
 
 const SWITCH_ATTEMPTS: usize = 5;
 
-/// The commands that the operator has run, and that `status` has advised ever since.
+/// The remedies that the operator has tried, and that `status` has kept advising ever since.
 #[derive(Debug, Default)]
 pub(super) struct Attempts(RefCell<BTreeMap<Remedy, Attempt>>);
 
 #[derive(Debug)]
 struct Attempt {
     first_at: Instant,
+    /// The length of the simulation's event log at the first try, to find later faults.
     story_length: usize,
     refusals: Vec<String>,
 }
@@ -57,7 +60,7 @@ struct Advice<'a> {
     code: &'a str,
     text: &'a str,
     topic: &'a str,
-    /// The source of the mirror whose verdict has the finding.
+    /// The index of the source cluster of the mirror that the finding is about.
     site: usize,
     usage: Usage,
 }
@@ -70,7 +73,8 @@ fn word_after<'t>(text: &'t str, flag: &str) -> Option<&'t str> {
 }
 
 impl Operator<'_> {
-    /// Follows each remedy once. Fails unless the pair is ready and needs no action.
+    /// Runs `status` and follows each remedy once. Fails unless `status` said that the mirrors are
+    /// ready and need no action.
     pub(super) async fn follow_remedies(
         &self,
         attempts: &Attempts,
@@ -106,8 +110,9 @@ impl Operator<'_> {
                 });
                 let advice: Vec<_> = advice.collect();
 
-                // A start is a choice between the clusters, and so is the repair of a topic that
-                // applications use.
+                // Two remedies need a decision about which cluster's data to keep. One is `start`,
+                // which `choose_original` handles below. The other is a repair, which removes
+                // diverged records and must not hit a topic that applications use.
                 if !self.keep_topics_in_use(&advice).await {
                     for remedy in statements::remedies_in(&text) {
                         if remedy.verb != "start" {
@@ -118,7 +123,8 @@ impl Operator<'_> {
                 for advice in &advice {
                     self.choose_original(attempts, advice).await;
 
-                    // A repeated switch only syncs the offsets of its topic.
+                    // Repeating `switch` for a topic that has already moved only syncs its consumer
+                    // offsets.
                     if advice.code == "offsets-left-behind" && finding["severity"] != "note" {
                         self.move_topic("switch", advice).await;
                     }
@@ -154,7 +160,8 @@ impl Operator<'_> {
     /// not help.
     fn judge_attempts(&self, attempts: &Attempts, advised: &BTreeSet<Remedy>) {
         attempts.0.borrow_mut().retain(|tried, attempt| {
-            // The operator starts the topics of a finding one by one.
+            // The operator runs `start` for one topic at a time, while the advised command may list
+            // several.
             let includes_it = |remedy: &Remedy| {
                 let has_topic = |topic| remedy.topics.split(',').any(|named| named == topic);
                 remedy.verb == tried.verb
@@ -186,8 +193,8 @@ impl Operator<'_> {
         }
     }
 
-    /// Fails over the topics whose repair would hit the cluster that their applications use. True
-    /// if there are any.
+    /// Fails over each topic whose repair would remove records from the cluster that its
+    /// applications use. True if there are any.
     async fn keep_topics_in_use(&self, advice: &[Advice<'_>]) -> bool {
         let mut has_such_topic = false;
         for advice in advice {
@@ -201,14 +208,16 @@ impl Operator<'_> {
         has_such_topic
     }
 
-    /// True if the command has made the topic active at the destination of its mirror.
+    /// Runs `switch` or `failover` for a topic. True if the command has made the topic active on
+    /// the destination of its mirror.
     async fn move_topic(&self, verb: &str, advice: &Advice<'_>) -> bool {
         let words = format!("{verb} --yes --timeout 20s --topics {}", advice.topic);
         let running = self.world.mirrors[advice.site].borrow().command(&words);
         running.await.is_done()
     }
 
-    /// A remedy can ask which cluster has the original.
+    /// Follows the remedies that depend on which cluster has the original of a topic. The operator
+    /// decides that from where the applications use it.
     async fn choose_original(&self, attempts: &Attempts, advice: &Advice<'_>) {
         let Advice {
             text,
@@ -260,7 +269,8 @@ impl Operator<'_> {
         {
             self.add_partitions(named, advice);
         } else if let Some(side) = deletes_at {
-            // The records of this topic are still needed, so wrong advice violates the invariant.
+            // The topic's records are not marked as given up here. So if the advice to delete it is
+            // wrong, the check for lost records fails.
             info!(side, topic, "the operator runs a printed deletion");
             self.world.clusters[side].change(|state| state.delete_topic(topic));
         } else if asks_for_intent && usage != Usage::Stranded {
@@ -272,12 +282,13 @@ impl Operator<'_> {
             info!(side, topic, "the operator completes a deletion");
             self.world.delete_topic(&self.world.clusters[side], topic);
         } else if advice.code == "source-topic-deleted" && usage == Usage::Stranded {
-            // The cluster of the original was built again, so only the copy has the records.
+            // The cluster of the original was rebuilt empty, so only the copy has the records.
             self.move_topic("failover", advice).await;
         }
     }
 
-    /// Switches a topic that the operator has just started, as soon as its copy is complete.
+    /// Switches a topic whose mirroring the operator has just started to the applications' cluster,
+    /// as soon as its copy there is complete.
     async fn bring_to_applications(&self, advice: &Advice<'_>) {
         for _ in 0..SWITCH_ATTEMPTS {
             if self.move_topic("switch", advice).await {

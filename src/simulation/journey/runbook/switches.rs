@@ -1,6 +1,9 @@
-//! The simulated operator of a pair of mirrors. It moves the applications with `switch`, or with
-//! `stop` when their cluster is down, and checks truemirror's guarantees after each move. The
+//! The simulated operator of a *pair*: two mirrors in opposite directions, of which one replicates
+//! at a time. It moves the applications to the other cluster with `switch` (a planned move), or
+//! with `stop` when their cluster is down. It checks truemirror's guarantees after each move. The
 //! reverse mirror must then start replicating automatically.
+//!
+//! With `--fence`, a switch adds ACLs that deny writes to the old cluster: the *fence*.
 
 use std::time::Duration;
 
@@ -21,7 +24,7 @@ use crate::journey::statements::{Backlog, backlogs};
 use crate::journey::world::{Events, World};
 use crate::kafka::{APPLICATIONS, Kafka, State, TRUEMIRROR};
 
-/// The pause of a producer that keeps a source from being quiet.
+/// The interval between the writes of a producer that keeps the source busy.
 const STEADY_PAUSE: Duration = Duration::from_millis(400);
 
 /// The thing that dies in the middle of a switch.
@@ -29,12 +32,12 @@ const STEADY_PAUSE: Duration = Duration::from_millis(400);
 enum Victim {
     Command,
     Process,
-    /// It returns at once, or after the end of the command.
+    /// The source cluster. It returns at once, or after the command has ended.
     Source,
 }
 
-/// True if the switch was rejected or aborted. After any other failure of the command, it may still
-/// be running.
+/// True if the switch was rejected or aborted. After any other failure of the command, the switch
+/// may still be running in the truemirror processes.
 fn has_given_up(outcome: &Outcome) -> bool {
     outcome
         .errors
@@ -96,7 +99,7 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// For each topic of the applications: whether an ACL denies Write to this principal.
+    /// Returns, for each topic of the applications, whether an ACL denies Write to this principal.
     fn denials(&self, cluster: &Kafka, principal: &str) -> Vec<bool> {
         let applications = self.world.applications.borrow();
         let state = cluster.state();
@@ -106,7 +109,7 @@ impl<'w> Operator<'w> {
             .collect()
     }
 
-    /// The time between two moves.
+    /// Lets some time pass between two moves, and sometimes checks both mirrors.
     async fn watch_pair(&self) {
         sleep(millis_below(5_000)).await;
         if chance(25) {
@@ -115,7 +118,8 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// The idle mirror leaves the active cluster alone, and has raised no alarm.
+    /// Checks that the idle mirror leaves the active cluster alone, and does not warn about
+    /// producers that still write to the old cluster.
     async fn check_standby(&self) {
         let standby = self.standby();
         let active = self.clusters().source;
@@ -146,8 +150,8 @@ impl<'w> Operator<'w> {
             .await;
     }
 
-    /// The applications work for a moment. The mirror may not know their newest topics and
-    /// partitions yet.
+    /// Lets the applications work for a moment, so that the mirror may not know their newest topics
+    /// and partitions yet.
     fn surprise_mirror(&self) {
         (0..below(8)).for_each(|_| self.world.let_applications_work(Events::All));
         let mut applications = self.world.applications.borrow_mut();
@@ -188,8 +192,8 @@ impl<'w> Operator<'w> {
         self.may_differ = false;
     }
 
-    /// An unplanned failover. The old source returns with its tail, and `on_divergence` decides
-    /// about it.
+    /// Runs an unplanned failover. The old source then returns with records that were never
+    /// mirrored, and the `on_divergence` setting decides what happens to them.
     pub(super) async fn lose_active_cluster(&mut self) {
         info!("the operator fails over without the source");
         let mirror = self.copying();
@@ -207,7 +211,8 @@ impl<'w> Operator<'w> {
         self.write_to_first_partition(contested_batches);
         sleep(millis_below(4_000)).await;
 
-        // The operator can read the plan before the processes at the old source's site start again.
+        // The operator may run `truemirror plan` before the processes next to the old source start
+        // again.
         let reads_plan = chance(50);
         self.copying().borrow_mut().is_installed = !reads_plan;
         self.return_sources(&[mirror]).await;
@@ -228,7 +233,7 @@ impl<'w> Operator<'w> {
         (0..batches).for_each(|_| applications.write_to_first_partition());
     }
 
-    /// A producer writes until the applications stop, at most for `time`.
+    /// Keeps a producer writing until the applications stop, at most for `time`.
     async fn write_steadily(&self, time: Duration) {
         let begun = Instant::now();
         let applications = &self.world.applications;
@@ -238,7 +243,7 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// A switch without a fence, while a producer keeps writing.
+    /// Tries a switch without a fence while a producer keeps writing. The switch must be aborted.
     async fn switch_with_busy_producer(&self) {
         info!("the operator switches, and a producer goes on");
         let has_ended = |outcome: &Outcome| outcome.is_done() || has_given_up(outcome);
@@ -253,7 +258,7 @@ impl<'w> Operator<'w> {
         self.judge_chain("after a switch in vain").await;
     }
 
-    /// After an aborted switch, the source is writable and the mirror is MIRRORING.
+    /// Waits until an aborted switch is undone: the source is writable and the mirror is MIRRORING.
     async fn await_former_state(&self) {
         let source = self.clusters().source;
         self.repeat_until_ok(async || {
@@ -267,8 +272,8 @@ impl<'w> Operator<'w> {
             .await;
     }
 
-    /// Waits until the ACL for all users is gone, or the story has a WARN from `log_start` on with
-    /// the command that removes it.
+    /// Waits until the fence ACL that denies writes to all users, truemirror included, is gone. If
+    /// it stays, the log from `log_start` on must have a WARN with the command that removes it.
     async fn await_remedy_for_fence(&self, cluster: &Kafka, log_start: usize) {
         self.repeat_until_ok(async || {
             let story = self.world.story.since(log_start);
@@ -282,7 +287,7 @@ impl<'w> Operator<'w> {
         .await;
     }
 
-    /// A planned failover. The operator repeats the same command until it ends with 0.
+    /// Runs a switch. The operator repeats the same command until it exits with 0.
     pub(super) async fn switch(&mut self) {
         let world = self.world;
         let BySide {
@@ -298,12 +303,14 @@ impl<'w> Operator<'w> {
             cluster.state().destroyed.clear();
         }
         self.surprise_mirror();
-        // A topic that appears after the last listing of a switch stays with the mirror.
+        // Add no topics during the switch. A topic that appears after the switch has last listed
+        // the source's topics is not moved, and keeps being mirrored.
         world.may_grow.set(false);
         world.applications.borrow_mut().track_committed_offsets();
         let log_start = world.story.len();
 
-        // A reported readiness is guaranteed to hold only while the applications are stopped.
+        // If a command says that a switch would work, that is guaranteed only while the
+        // applications are stopped.
         let mut readiness = None;
         if victim.is_none() && chance(60) {
             self.stop_applications();
@@ -400,8 +407,9 @@ impl<'w> Operator<'w> {
         .await;
     }
 
-    /// Retention on the old cluster can remove records between a switch and the start of the
-    /// reverse mirror. The groups must then consume them before they move back.
+    /// Lets groups consume the records that a rejected switch has named. Retention on the old
+    /// cluster can remove records between a switch and the start of the reverse mirror. Only the
+    /// active cluster has them then, so the groups must consume them before they move back.
     fn consume_backlogs(&self, refusal: &Outcome) {
         for Backlog {
             group,
@@ -421,7 +429,8 @@ impl<'w> Operator<'w> {
         }
     }
 
-    /// Runs the command once. `None` if it is killed.
+    /// Runs the switch command once, and kills `victim` while it runs. Returns `None` if the
+    /// command itself is killed.
     async fn switch_and_kill(&self, words: &str, victim: Option<Victim>) -> Option<Outcome> {
         let mirror = self.copying();
         let BySide {
@@ -434,7 +443,9 @@ impl<'w> Operator<'w> {
             return Some(running.await);
         };
 
-        // Each step writes the state topic, so this hits the short steps too.
+        // Choose the moment by the number of requests that change the destination, rather than by
+        // time. Each step of a switch writes to truemirror's state topic there, so this hits the
+        // short steps too.
         let changes_at_kill =
             destination.state().changes + one_of(&[1, 2, 3, 4, 6, 8, 10, 12, 16, 20]);
         let moment = async {
@@ -485,8 +496,9 @@ impl<'w> Operator<'w> {
 
     /// Checks what exit code 0 of a switch guarantees.
     fn check_switched(&self) {
-        // A request of a killed process or of a broken connection can be under way. The stop then
-        // writes a control record.
+        // After a fault, a request of a killed process or of a broken connection can still be in
+        // flight. truemirror then appends a control record when it stops mirroring, so that the
+        // broker rejects that request. Only without faults must the logs end at the same offset.
         let story = self.world.story.since(0);
         let is_clean = self.clusters().source.state().faults.lost_responses == 0.0
             && !story.contains("a process is killed")
@@ -508,8 +520,8 @@ impl<'w> Operator<'w> {
         .unwrap_or_else(|fault| panic!("after a switch {fault}"));
     }
 
-    /// A producer writes to the old cluster, where the reverse mirror has nothing to append.
-    /// `describe` must report it.
+    /// Lets a forgotten producer write to the old cluster, while the reverse mirror has nothing to
+    /// append there. `describe` must report that producer.
     async fn forget_producer(&self) {
         let world = self.world;
         let old = self.clusters().destination;
@@ -521,7 +533,7 @@ impl<'w> Operator<'w> {
 
         world.events.set(Events::None);
         world.applications.borrow_mut().end_transactions();
-        // Killed processes start again.
+        // Wait for killed processes to restart.
         sleep(Duration::from_secs(5)).await;
         Box::pin(self.await_equal_copies()).await;
 
@@ -547,7 +559,8 @@ impl<'w> Operator<'w> {
                     return Ok(());
                 }
             }
-            // Records written before the watch's first check raise no alarm.
+            // truemirror does not report records that were written before it first checked the old
+            // cluster, so keep writing.
             write();
             Err(format!("a forgotten producer is not named: {alarmed:?}"))
         })
@@ -559,7 +572,8 @@ impl<'w> Operator<'w> {
         if settings.on_divergence == "fail" {
             return;
         }
-        // No permit covers these records, so the topic waits for the operator.
+        // No operator has approved the removal of these records, so the topic waits for
+        // `truemirror recover`.
         self.repeat_until_ok(async || {
             let rows = self.describe(self.copying()).await;
             self.remove_blockers(self.copying(), &rows).await;

@@ -1,8 +1,10 @@
-//! The disasters in the long-running simulation of a pair: a cluster fails, the network between the
-//! sites is partitioned, a state topic is lost, or an operator makes the standby writable without
-//! truemirror. The next one can strike before the pair has recovered.
+//! The disasters in the long-running simulation of two clusters that mirror to each other: a
+//! cluster fails, the network between the sites is partitioned, truemirror's state topic is lost,
+//! or an operator makes the standby writable without truemirror. The next disaster can strike
+//! before the mirrors have recovered.
 //!
-//! The *main* cluster is the one on which new topics are created.
+//! A *site* is a cluster and the truemirror processes that write to it. The *main* cluster is the
+//! one on which new topics are created.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +24,8 @@ use crate::kafka::{APPLICATIONS, Configs};
 use crate::network::{self, Cut};
 
 impl Life<'_> {
-    /// The main cluster fails. The cluster that takes over may fail too before it returns.
+    /// Kills the main cluster and fails over. The other cluster may fail too before the first one
+    /// returns.
     pub(super) async fn lose_main_cluster(&mut self) {
         let mut dead = self.main;
         if chance(40) {
@@ -50,7 +53,8 @@ impl Life<'_> {
         self.revive(dead).await;
     }
 
-    /// The main cluster gets a partition or a topic with records that no mirror sees.
+    /// Adds a partition or a topic with a record to the main cluster just before it fails, so that
+    /// no mirror sees them.
     fn grow_at_last_moment(&mut self) {
         let side = self.main;
         let cluster = &self.world.clusters[side];
@@ -69,7 +73,8 @@ impl Life<'_> {
         self.produce(&partition, side);
     }
 
-    /// Someone deletes the state topic while no process runs at its site.
+    /// Deletes the state topic of a cluster while no process runs at its site. truemirror thereby
+    /// forgets which deny ACLs it has created there to keep producers off the standby.
     pub(super) fn lose_state_topic(&self, side: usize) {
         info!(side, "a cluster loses its state topic");
         self.world.mirrors[1 - side].borrow_mut().kill_all();
@@ -81,15 +86,16 @@ impl Life<'_> {
         self.forgotten_fences.borrow_mut()[side].extend(fences.cloned());
     }
 
-    /// truemirror cannot tell these ACLs from those of an administrator, so `status` asks for their
-    /// removal.
+    /// Removes the deny ACLs that truemirror has forgotten along with its state topic. It cannot
+    /// tell them from those of an administrator, so `status` asks the operator to remove them.
     pub(super) fn remove_forgotten_fences(&self) {
         for (cluster, fences) in self.world.clusters.iter().zip(self.forgotten_fences.take()) {
             cluster.state().acls.retain(|rule| !fences.contains(rule));
         }
     }
 
-    /// Neither site reaches the other cluster, and operators fail over at either site.
+    /// Partitions the network so that neither site reaches the other cluster. Meanwhile, operators
+    /// fail over at either site.
     pub(super) async fn split_sites(&mut self) {
         let cut = one_of(&[Cut::Silent, Cut::Refused]);
         info!(?cut, "the sites are split");
@@ -118,13 +124,15 @@ impl Life<'_> {
         network::change(BTreeMap::clear);
     }
 
-    /// The runbook's last resort: the active cluster is down, and no process runs at the standby's
-    /// site.
+    /// Simulates the runbook's last resort: the active cluster is down, and no process runs at the
+    /// standby's site. The operator makes the standby usable with Kafka's own tools, by removing
+    /// truemirror's deny ACLs and topic config overrides.
     pub(super) async fn release_by_hand(&mut self) {
         let dead = self.main;
         let to = 1 - self.main;
         self.settle().await;
-        // Let the processes read that the last config overrides were applied.
+        // Give the processes time to read from the state topic that the last config overrides were
+        // applied.
         sleep(millis_below(1_000) + super::super::POLL_PAUSE * 4).await;
         self.settle().await;
 
@@ -156,8 +164,8 @@ impl Life<'_> {
         pause().await;
     }
 
-    /// The processes at the cluster's site may have kept running, with their view of the other
-    /// site.
+    /// Restarts a cluster. The processes at its site may have kept running, in which case they
+    /// still have their old view of the other site.
     pub(super) async fn revive(&self, side: usize) {
         if chance(60) {
             self.world.mirrors[1 - side].borrow_mut().kill_all();
@@ -166,7 +174,8 @@ impl Life<'_> {
         pause().await;
     }
 
-    /// The command must succeed, whatever the site has heard of the other one.
+    /// Fails over to cluster `to` and moves the applications there. The command must succeed,
+    /// whatever that site knows about the other one.
     pub(super) async fn fail_over(&mut self, to: usize) {
         let judge = self.judge(1 - to, "at a failover");
         let before = judge.before();
@@ -189,7 +198,8 @@ impl Life<'_> {
             return assert!(!has_topic, "a failover finds no topic");
         }
 
-        // A repeated failover repeats the result of the first one.
+        // A repeated `failover` only repeats the report of the first one, so the report is checked
+        // only if applications are really moving.
         if self.has_applications_at(1 - to) {
             Box::pin(judge.judge_stop(before, &outcome)).await;
         }
@@ -209,7 +219,8 @@ impl Life<'_> {
         self.check();
     }
 
-    /// The applications create the topics that the cluster lacks, and may write at once.
+    /// Moves all applications to cluster `to`. They create the topics that it lacks, and may write
+    /// at once.
     fn move_applications(&mut self, to: usize) {
         let cluster = &self.world.clusters[to];
         for (name, used) in &mut self.used {

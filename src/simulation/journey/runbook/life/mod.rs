@@ -1,10 +1,12 @@
-//! A long-running simulation of a pair of mirrors in everyday operation. Between switches,
-//! administrators, deployment tools and forgotten jobs make random changes on both clusters, and
-//! the operator does only what `status` advises. A `side` is the index of a cluster.
+//! A long-running simulation of everyday operation with two mirrors in opposite directions. Between
+//! *switches* (planned moves to the other cluster), administrators, deployment tools and forgotten
+//! jobs make random changes on both clusters. The operator does only what `status` advises; these
+//! pieces of advice are called *remedies*. A `side` is the index of a cluster.
 //!
-//! [`Life::check`] has the invariant. No action or remedy of truemirror makes an acknowledged
-//! record disappear, unless it is in a rescue topic or the active cluster's own retention has
-//! removed it. And no record is ever removed from the cluster that the applications use.
+//! [`Life::check`] asserts the invariant. No action or remedy of truemirror makes an acknowledged
+//! record disappear, unless truemirror has saved it to a separate (rescue) topic, or the active
+//! cluster's own retention has removed it. And no record is ever removed from the cluster that the
+//! applications use.
 
 mod disasters;
 mod retention;
@@ -33,8 +35,8 @@ use crate::network;
 struct Used {
     side: usize,
     id: TopicId,
-    /// The records that the first partition had when the applications came, and the records that
-    /// the applications have written since.
+    /// The records that the first partition had when the applications moved to its cluster, and the
+    /// records that they have written since.
     records: RefCell<Numbers>,
     /// The Read ACLs of consumers, and whether each is currently granted.
     read_acls: BTreeMap<AclRule, bool>,
@@ -46,7 +48,8 @@ struct Used {
     last_commit: Cell<Option<LastCommit>>,
 }
 
-/// The last offset that the group of a topic has committed itself.
+/// The last offset that the consumer group of a topic has committed itself, as opposed to an offset
+/// that truemirror has synced.
 #[derive(Clone, Copy)]
 struct LastCommit {
     side: usize,
@@ -54,7 +57,7 @@ struct LastCommit {
 }
 
 impl Used {
-    /// The applications begin to use the topic of this cluster.
+    /// Notes that the applications now use the topic on this cluster.
     fn take(&mut self, cluster: &Kafka, name: &str, side: usize) {
         let state = cluster.state();
         let topic = &state.topics[name];
@@ -64,15 +67,20 @@ impl Used {
     }
 }
 
+/// The state of one run of the simulation.
 struct Life<'w> {
     operator: Operator<'w>,
     world: &'w World,
     used: BTreeMap<&'static str, Used>,
-    /// Topics that only a dead cluster has had, and whose records the applications still need.
+    /// Topics that were created just before their cluster died and were never mirrored. The
+    /// applications still need their records.
     stranded: BTreeSet<String>,
-    /// The ACLs that a site has forgotten with its state topic, by cluster.
+    /// For each cluster, the deny ACLs that truemirror created there and has forgotten because its
+    /// state topic was deleted.
     forgotten_fences: RefCell<[Vec<AclRule>; 2]>,
-    /// The cluster of new topics: that of all topics, or else that of the last command for all.
+    /// The cluster on which new topics are created. It is the one where all topics are active. If
+    /// they are split between the clusters, it is the target of the last command that moved all
+    /// topics.
     main: usize,
     steps: usize,
     /// The network paths of the processes can fail.
@@ -86,8 +94,9 @@ pub(in crate::journey) async fn live(world: &World) {
     if has_network {
         network::start();
     }
-    // With one configuration file per site, neither says which cluster is active at the first
-    // start. The first records decide then, so they are written before the start.
+    // If each cluster's processes have their own configuration file, neither file says which
+    // cluster is active at the first start. truemirror then decides by which cluster has records,
+    // so the first record is written before the processes start.
     let has_one_file = chance(50);
     let keep_deleted = chance(50).then_some(Duration::from_secs(20));
     for (cluster, mirror) in world.clusters.iter().zip(&world.mirrors) {
@@ -127,7 +136,8 @@ pub(in crate::journey) async fn live(world: &World) {
         Box::pin(life.step()).await;
         pause().await;
         life.check();
-        // The next step must also work without the time that the commands take.
+        // The checks take time, in which the mirrors can catch up. They are skipped at random,
+        // because the next step must also work without that time.
         if chance(60) {
             life.judge_sites("after a step").await;
         }
@@ -141,13 +151,15 @@ async fn pause() {
     sleep(millis_below(one_of(&[10, 1_000, 8_000]))).await;
 }
 
-/// The clusters that a change reaches: only the active cluster, or both in any order.
+/// Picks the clusters on which an administrator makes a change: only the active cluster, or both in
+/// any order.
 fn sides(active: usize) -> Vec<usize> {
     one_of(&[vec![active], vec![0, 1], vec![1, 0]])
 }
 
 impl<'w> Life<'w> {
-    /// The judge of the mirror that copies from this side.
+    /// Returns a `Judge`, which checks that the commands tell the truth about the mirror whose
+    /// source is `side`.
     fn judge(&self, side: usize, step: &'static str) -> Judge<'w> {
         let mirror = &self.world.mirrors[side];
         let include = mirror.borrow().settings().include;
@@ -166,7 +178,7 @@ impl<'w> Life<'w> {
         self.used.values().any(|used| used.side == side)
     }
 
-    /// Judges the statements about each mirror whose source is in use.
+    /// Checks what the commands print about each mirror whose source is in use.
     async fn judge_sites(&self, step: &'static str) {
         for side in [0, 1] {
             if self.has_applications_at(side) {
@@ -175,8 +187,8 @@ impl<'w> Life<'w> {
         }
     }
 
-    /// For a while, the configurations of the two sites select different topics. No remedy may need
-    /// a topic that its mirror does not select.
+    /// Narrows the topic selection of one mirror for a while, so that the two directions select
+    /// different topics. No remedy may need a topic that its mirror does not select.
     async fn narrow_selection(&self) {
         let mirror = &self.world.mirrors[below(2)];
         mirror
@@ -257,18 +269,21 @@ impl<'w> Life<'w> {
         }
     }
 
+    /// True if all topics are active on the main cluster.
     fn has_one_side(&self) -> bool {
         self.used.values().all(|used| used.side == self.main)
     }
 
-    /// New topics belong to the cluster that has all applications.
+    /// Makes the other cluster `main` if no application is left on this one, so that new topics are
+    /// created where the applications are.
     fn follow_applications(&mut self) {
         if !self.has_applications_at(self.main) {
             self.main = 1 - self.main;
         }
     }
 
-    /// An administrator deletes a topic on purpose, so nobody needs its records on either cluster.
+    /// Marks the records of a topic as no longer needed on either cluster, because an administrator
+    /// deletes the topic on purpose.
     fn give_up_records_of(&self, name: &str) {
         for cluster in &self.world.clusters {
             let state = cluster.state();
@@ -325,7 +340,8 @@ impl<'w> Life<'w> {
         }
     }
 
-    /// The ACLs of a deleted topic stay until truemirror has seen the deletion. No operator helps.
+    /// Waits until a new topic is writable, without any help from the operator. The deny ACLs of a
+    /// deleted topic of the same name stay until truemirror has seen the deletion.
     async fn await_writable(&self, name: &str, side: usize) {
         let is_denied = || {
             self.world.clusters[side]
@@ -349,8 +365,8 @@ impl<'w> Life<'w> {
         self.write(name, side);
     }
 
-    /// Only the standby may deny the write. On the active cluster, the group named after the topic
-    /// reads the record.
+    /// Writes a record. Only the standby may deny the write. On the active cluster, the group named
+    /// after the topic reads the record.
     fn write(&self, name: &str, side: usize) {
         let cluster = &self.world.clusters[side];
         let partition = TopicPartition::new(name, 0);
@@ -376,7 +392,8 @@ impl<'w> Life<'w> {
         }
     }
 
-    /// With `rescue = false`, a repair may give up the record.
+    /// Appends a record, and returns its number. It must survive only if the mirror has
+    /// `rescue = true`. Otherwise, truemirror may discard it when it repairs a diverged topic.
     fn produce(&self, partition: &TopicPartition, side: usize) -> Option<u64> {
         info!(side, %partition, "a producer writes");
         let mut applications = self.world.applications.borrow_mut();
@@ -437,14 +454,15 @@ impl<'w> Life<'w> {
         outcome
     }
 
+    /// Follows the remedies until `status` reports that no action is needed.
     async fn settle(&self) {
         self.operator
             .repeat_until_ok(async || self.follow_remedies().await)
             .await;
     }
 
-    /// Switches one topic or all topics. Exit code 0 must mean that their applications can
-    /// continue.
+    /// Switches one topic or all topics to cluster `to`. Exit code 0 must mean that their
+    /// applications can continue there.
     async fn switch(&mut self, only: Option<&str>, to: usize) {
         let is_moved =
             |name: &str, used: &Used| used.side != to && only.is_none_or(|only| only == name);
@@ -491,7 +509,7 @@ impl<'w> Life<'w> {
             });
             assert_eq!(before, after, "a switch leaves records of {name} behind");
 
-            // An offset that retention has passed stands for the start of the log.
+            // A committed offset below the log start offset counts as the log start offset.
             let start = new.topics[*name].partitions[0].log.start();
             let [before, after] = [&mut old, &mut new].map(|state| {
                 state

@@ -1,6 +1,7 @@
-//! Applies topic retention on either cluster in the long-running simulation of a pair, and tracks
-//! which records may then disappear. Only the active cluster's retention releases a record; if the
-//! standby's removes one, the other cluster must keep it.
+//! Applies topic retention on either cluster in the long-running simulation of two clusters that
+//! mirror to each other, and tracks which records may then disappear. A record may disappear from
+//! both clusters only if the active cluster's retention has removed it. If the standby's retention
+//! removes one, the other cluster must keep it.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +19,14 @@ pub(super) fn retention_ms(cluster: &Kafka, name: &str) -> u64 {
 }
 
 impl Life<'_> {
-    /// A cluster removes the oldest records of a topic, if its effective configs allow it.
+    /// Removes a random number of a topic's oldest records on one cluster, if its effective configs
+    /// allow it.
     pub(super) fn apply_retention(&mut self, name: &str, side: usize) {
         self.apply_retention_up_to(name, side, offset_between);
     }
 
-    /// `choose_start` picks the new log start offset between the old one and the last stable
-    /// offset.
+    /// Like `apply_retention`, but `choose_start` picks the new log start offset between the old
+    /// one and the last stable offset.
     pub(super) fn apply_retention_up_to(
         &mut self,
         name: &str,
@@ -49,7 +51,9 @@ impl Life<'_> {
             "a switch has shortened the retention of {name}, which deletes records: {removed:?}"
         );
 
-        // The copy follows this start, so it also loses the records that a standby has dropped.
+        // The standby follows the active cluster's new log start offset. So it may also lose the
+        // records below that offset that it alone has kept, because the active cluster removed them
+        // earlier, while it was the standby itself.
         let overtaken = used.dropped.iter().filter(|(_, offset)| **offset < start);
         let given_up: Numbers = overtaken
             .map(|(number, _)| number)
@@ -63,7 +67,8 @@ impl Life<'_> {
         applications.expire(given_up);
     }
 
-    /// Returns the new log start, and the removed records with their offsets.
+    /// Advances the log start offset of partition 0. Returns the new one, and the numbers of the
+    /// removed records with their offsets. Returns `None` if it has not moved.
     fn remove_first_records(
         &self,
         name: &str,

@@ -1,6 +1,7 @@
 //! Simulated scenarios in which the repair of a diverged topic waits for an operator's approval for
-//! longer than the retention of either cluster. The records that only the standby has must still
-//! not be lost.
+//! longer than the retention of either cluster. A *repair* removes the records that only the
+//! standby has, after saving them to a separate (rescue) topic. These records must not be lost
+//! during the wait.
 
 use std::time::Duration;
 
@@ -12,15 +13,17 @@ use super::Life;
 use crate::chance::chance;
 use crate::journey::world::Events;
 
-/// In this time, undisturbed processes find a divergence and rescue its records.
+/// Within this time, truemirror detects a divergence and saves the diverged records to a rescue
+/// topic, if no faults are injected.
 const REACTION_TIME: Duration = Duration::from_secs(90);
 
-/// A record that is written so long after a failover is clearly not one of its lost records.
+/// A record that is written to the failed cluster this long after a failover is clearly not one of
+/// the records that the failover has lost.
 const AFTER_FAILOVER: Duration = Duration::from_secs(30);
 
 impl Life<'_> {
-    /// A superuser writes to the standby, and the active cluster's log start offset passes that
-    /// record.
+    /// Writes a record to the standby as a superuser. Then retention moves the active cluster's log
+    /// start offset past the offset of that record.
     pub(super) async fn outlive_retention_of_active_cluster(&mut self, name: &str) {
         let active = self.used[name].side;
         self.settle().await;
@@ -42,7 +45,8 @@ impl Life<'_> {
         self.settle().await;
     }
 
-    /// A failed cluster returns with a lost record and a late one, and its own retention passes
+    /// Lets a failed cluster return with two records that the other one lacks: one written just
+    /// before it failed, and one written well after the failover. Then its own retention deletes
     /// both.
     pub(super) async fn outlive_retention_of_standby(&mut self, name: &str) {
         let failed = self.main;
