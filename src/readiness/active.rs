@@ -1,6 +1,7 @@
-//! The JSON response of `/api/v1/active`, which tells `truemirror follow` and other tools which
-//! cluster of a pair the clients should use. `domain::failback::active` decides the answer. Its
-//! *generation* orders the responses of the two sites.
+//! The JSON response of `/api/v1/active`, which tells `truemirror follow` and other tools which of
+//! two mutually mirrored clusters the clients should use. `domain::failback::active` decides the
+//! answer. truemirror answers at both clusters' sites, and if the responses differ, the one with
+//! the higher *generation* is the newer one.
 
 use serde::{Deserialize, Serialize};
 use truemirror_domain::failback::active::{Answer, State, Unknown};
@@ -11,7 +12,9 @@ use truemirror_domain::side::{BySide, Side};
 #[serde(rename_all = "snake_case")]
 pub enum StateName {
     Active,
+    /// A switch or failover is in progress.
     Moving,
+    /// Both clusters have become active (a split brain).
     Conflict,
     #[default]
     #[serde(other)]
@@ -21,11 +24,11 @@ pub enum StateName {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveReport {
     pub state: StateName,
-    /// Set only in the state `active`.
+    /// The cluster that clients should use. Set only in the state `active`.
     pub cluster: Option<String>,
     /// `None` in the state `unknown`.
     pub generation: Option<i64>,
-    /// The cluster at the site that responds.
+    /// The name of the cluster alongside which the responding process runs.
     pub site: Option<String>,
     /// Why the state is `unknown`.
     pub reason: Option<String>,
@@ -63,7 +66,7 @@ impl ActiveReport {
         }
     }
 
-    /// The error is the reason why there is no answer.
+    /// Converts a parsed response back into an answer. If it has none, the error is the reason.
     pub fn into_answer(self) -> Result<SiteAnswer<String>, String> {
         let incomplete = || "the response is incomplete".to_owned();
         let state = match self.state {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 
-/// The applications of a mirror and of its pair.
+/// The applications of a mirror, and of the mirror in the opposite direction if there is one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Applications {
@@ -15,7 +15,8 @@ pub struct Applications {
     pub topics: Vec<MirroredTopic>,
     /// The selected groups that read one of `topics`.
     pub groups: Vec<Group>,
-    /// Sets of two or more topics that should move together.
+    /// Sets of two or more topics that should move to the other cluster together, because the same
+    /// groups consume them.
     pub sets: Vec<Vec<String>>,
     /// Why the list of groups may be incomplete.
     pub errors: Vec<String>,
@@ -25,7 +26,8 @@ pub struct Applications {
 #[serde(default)]
 pub struct MirroredTopic {
     pub name: String,
-    /// `None` in a conflict.
+    /// The cluster that the topic's clients should use. `None` if both clusters have become active
+    /// for it.
     pub active: Option<String>,
     /// `truemirror finish` has ended its mirroring.
     pub is_finished: bool,
@@ -57,9 +59,10 @@ pub struct GroupMember {
 pub struct ConsumedTopic {
     pub name: String,
     pub active: Option<String>,
-    /// The cluster on which the group consumes the topic. This and the following fields come from
-    /// `GroupPosition`.
+    /// The cluster on which the group consumes the topic.
     pub reads_on: Option<String>,
+    /// The group's total lag on the active cluster; `None` if the end offsets are unknown.
     pub lag: Option<i64>,
+    /// How far its offsets on the other cluster are behind; `None` if one is missing there.
     pub behind: Option<i64>,
 }

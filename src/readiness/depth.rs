@@ -9,7 +9,7 @@ use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 /// How much an inspection reads from the clusters. Each depth includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Depth {
-    /// No request.
+    /// Only the names of the mirrors and clusters, which needs no request.
     Names,
     /// Whether the clusters respond, and which truemirror processes run there.
     Contact,
@@ -17,9 +17,11 @@ pub enum Depth {
     Findings,
     /// The end offsets of all logs, to estimate what a failover would lose.
     Lag,
-    /// The offsets of all selected groups of this site's mirror, before a switch.
+    /// Also the offsets of all groups that this site's mirror selects. This is used before a
+    /// switch.
     Switch,
-    /// Also the groups that a completed migration has left behind, before `finish`.
+    /// Also the groups that are still on the old cluster after all topics have moved. This is used
+    /// before `truemirror finish`.
     Finish,
 }
 

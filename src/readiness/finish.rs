@@ -1,5 +1,5 @@
 //! The request and the report of `truemirror finish`, which completes a migration by permanently
-//! ending the mirroring of topics that have been switched.
+//! ending the mirroring of topics whose clients have moved to the other cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,16 +32,18 @@ impl FinishScope {
 pub struct FinishReport {
     /// The selected topics, by the cluster that stays active.
     pub active: BTreeMap<String, Vec<String>>,
-    /// An earlier `finish` has already recorded all selected topics.
+    /// An earlier `truemirror finish` has already marked all selected topics as finished in the
+    /// state topic.
     pub is_recorded: bool,
     pub blockers: Vec<Finding>,
     pub warnings: Vec<Finding>,
-    /// The sites that have not completed the finish.
+    /// The sites at which truemirror has not yet completed the command.
     pub pending_sites: Vec<String>,
     /// A shell script that removes truemirror's topics, groups and ACLs from both clusters. It is
-    /// empty until the finish is complete.
+    /// empty until all sites have completed the command.
     pub leftovers: String,
-    /// The topics that the command records as finished. They are not part of the JSON.
+    /// The topics that the command marks as finished in the state topic. They are not part of the
+    /// JSON.
     #[serde(skip)]
     pub finished: Finished,
 }

@@ -1,6 +1,7 @@
 //! `Inspector` is the entry point for all reports on a mirror: its readiness for a switch or
-//! failover (the *verdict*), its applications, and whether a migration can be finished. Each report
-//! first reads facts from the clusters, and then applies pure rules to them.
+//! failover (the *verdict*), its applications, and whether `truemirror finish` can end the
+//! mirroring after a migration. Each report first reads facts from the clusters, and then applies
+//! pure rules to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,17 +32,20 @@ use crate::rules::mirror::inspect;
 use crate::rules::topics::TopicSurvey;
 use crate::verdict::{Finding, Verdict};
 
-/// The timeout of each request for `finish`. All of them must fit into one forwarded call.
+/// The timeout of each request to a cluster for `truemirror finish`. Another truemirror process may
+/// have forwarded the command to this one, so all these requests together must complete before that
+/// process stops waiting for the response.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Inspects one mirror and its pair.
+/// Inspects one mirror, and the mirror in the opposite direction if the two form a pair.
 pub struct Inspector {
     setup: Arc<Setup>,
     connections: Connections,
 }
 
 impl Inspector {
-    /// `states` is the state topic of the destination, and `upstream` that of the source.
+    /// `states` is truemirror's internal state topic on the destination, and `upstream` is the one
+    /// on the source.
     pub fn new(
         config: &Config,
         mirror: &Mirror,
@@ -63,7 +67,8 @@ impl Inspector {
         }
     }
 
-    /// The inspector of a running process, whose view of the state topics can be outdated.
+    /// Marks this as the inspector of a running process. Its view of the state topics can be
+    /// outdated, so an inspection first waits until the process has read them to their end.
     #[must_use]
     pub fn in_process(mut self, states: &Handle) -> Self {
         self.connections.process_states = Some(states.clone());
@@ -74,7 +79,7 @@ impl Inspector {
         &self.connections.names
     }
 
-    /// The cluster that clients use for each topic.
+    /// Returns, for each topic, the cluster that its clients use.
     pub fn directions(
         &self,
         mirror: &Arc<str>,
@@ -83,8 +88,9 @@ impl Inspector {
         topic_directions(&self.connections.states, mirror, plan)
     }
 
-    /// The time within which the sync jobs should resolve any difference: two sync intervals, plus
-    /// the longest wait of a consumer offset.
+    /// The time within which the sync jobs should resolve any difference between the clusters: two
+    /// sync intervals, plus the longest time that the sync of a consumer offset waits for its
+    /// records to be mirrored.
     pub fn grace_period(&self) -> Duration {
         let mirror = &self.setup.mirror;
         let round = mirror.groups.interval.max(mirror.metadata_refresh_interval);
@@ -93,8 +99,8 @@ impl Inspector {
             .saturating_add(mirror.groups.max_wait)
     }
 
-    /// The verdict on the mirror, followed by that on the opposite mirror of its pair. Each step
-    /// waits at most `time_limit` for a cluster.
+    /// Returns the verdict on the mirror, followed by the verdict on the opposite mirror if there
+    /// is one. Each step waits at most `time_limit` for a cluster.
     #[truemirror_host::boxed]
     pub async fn inspect(
         &self,
@@ -106,8 +112,9 @@ impl Inspector {
         self.verdicts(&situation, time_limit, measured).await
     }
 
-    /// The worst reason why a switch must not stop these `topics` now, although it has compared
-    /// their logs and synced their offsets.
+    /// The last check of a switch, after it has compared the logs of `topics` and synced their
+    /// consumer offsets. Returns the worst reason why it must not yet stop mirroring them and make
+    /// them writable.
     #[truemirror_host::boxed]
     pub async fn check_before_stop(
         &self,
@@ -156,7 +163,8 @@ impl Inspector {
         finish_report(&facts.with(&details), scope, finished, verdicts)
     }
 
-    /// Those of the `names` whose end offsets on the old cluster `finish` cannot read now.
+    /// Returns the topics among `names` for which `truemirror finish` currently cannot read the end
+    /// offsets on the cluster that the clients have left.
     #[truemirror_host::boxed]
     pub async fn unread_for_finish(&self, names: BTreeSet<Arc<str>>) -> Vec<Arc<str>> {
         let situation = self.situation(Depth::Findings, FINISH_TIMEOUT).await;

@@ -14,9 +14,10 @@ impl Report {
         verdicts.any(|verdict| verdict.mirror == mirror && verdict.has(Code::SwitchRuns))
     }
 
-    /// The findings about the selected topics of a mirror. Those of the opposite mirror are
-    /// downgraded so that they do not block, unless their topics have no direction. While a switch
-    /// is running, all of them are downgraded.
+    /// Returns the findings about the selected topics, for a command on `mirror`. The findings of
+    /// the mirror in the opposite direction are downgraded so that they do not block, unless they
+    /// concern both mirrors, as when a topic has no active cluster. While a switch is running, all
+    /// findings are downgraded.
     pub fn into_findings(self, mirror: &str, is_selected: impl Fn(&str) -> bool) -> Vec<Finding> {
         let mut selected = Vec::new();
         let is_switch_running = self.switch_runs(mirror);
@@ -45,7 +46,8 @@ impl Report {
     }
 }
 
-/// The verdict on one switch. The daemon enforces it, and the command shows it.
+/// Whether one switch may proceed, and what it would do. The running process enforces this, and the
+/// `switch` command shows it.
 #[derive(Debug, Default)]
 pub struct SwitchVerdict {
     pub findings: Vec<Finding>,
@@ -59,7 +61,8 @@ pub struct SwitchVerdict {
     pub switch_runs: bool,
     /// See [`crate::Verdict::fences_source`].
     pub fences_source: Option<bool>,
-    /// Groups have kept consuming selected topics on the source since those topics moved.
+    /// Consumer groups have kept consuming selected topics on the source since those topics moved,
+    /// so the switch has newer offsets to sync.
     pub carries_offsets: bool,
 }
 
@@ -87,14 +90,17 @@ impl SwitchVerdict {
             .any(|finding| finding.is(Code::OffsetsLeftBehind));
         findings.retain(|finding| !finding.is(Code::OffsetsLeftBehind));
 
-        // A switch waits for all records, so no consumer offset is ahead of them afterward.
+        // A switch waits until all records are mirrored, so afterward no synced consumer offset can
+        // be ahead of the mirrored records.
         findings.retain(|finding| !finding.is(Code::CommitsAhead));
 
-        // No switch changes these ACLs and copies, and `status` lists them.
+        // The findings about unsynced ACL changes and about topics that are no longer mirrored do
+        // not concern a switch, and `status` lists them.
         findings
             .retain(|finding| !finding.is(Code::AclsKept) && !finding.is(Code::NoLongerMirrored));
 
-        // The operator may have fixed the cause since the last attempt.
+        // The switch retries these failed steps itself, and the operator may have fixed the cause
+        // since the last attempt. So they make it wait instead of blocking it.
         for finding in findings
             .iter_mut()
             .filter(|finding| finding.is_retried_by_switch)
@@ -102,7 +108,8 @@ impl SwitchVerdict {
             finding.severity = finding.severity.max(Severity::Wait);
         }
 
-        // When the command is repeated, it must be able to report that its switch is done.
+        // With no topics left to move, the command is being repeated and must be able to report
+        // that its switch is done. So a broken connection does not block it.
         if due.is_empty() {
             for finding in &mut findings {
                 if finding.is(Code::PathBroken) {

@@ -30,24 +30,26 @@ impl SourceContact {
     }
 }
 
-/// The part of the verdict that concerns a stop.
+/// The part of a mirror's readiness report that concerns a stop.
 #[derive(Debug, Default)]
 pub struct StopVerdict {
-    /// The findings about records and topics that the stop leaves behind. A dead source is reported
-    /// by the stop itself.
+    /// The findings about records and topics that the stop leaves behind. They do not include an
+    /// unreachable source, which the stop reports itself.
     pub losses: Vec<Finding>,
-    /// The selected topics whose clients may use the source, with or without a copy.
+    /// The selected topics whose clients may use the source, whether or not they have been
+    /// mirrored.
     pub topics: BTreeSet<String>,
-    /// The topics that have partitions without a copy.
+    /// The topics with partitions that are not being mirrored yet.
     pub incomplete: BTreeSet<String>,
-    /// The topics whose copy is missing their first records.
+    /// The topics whose oldest records are missing on the destination.
     pub starting_late: BTreeSet<String>,
-    /// The topics whose logs the verdict could not read, so their first records may be missing too.
+    /// The topics whose logs could not be read, so their oldest records may be missing too.
     pub unchecked: BTreeSet<String>,
     /// Why the source may have unmirrored records in other topics too.
     pub uncertainty: Option<String>,
     pub contact: SourceContact,
-    /// The destination is active for all topics of a pair, and the source is reachable.
+    /// There is nothing to fail over: of two mutually mirrored clusters, the destination is already
+    /// active for all topics, and the source is reachable.
     pub is_settled: bool,
 }
 

@@ -1,6 +1,7 @@
 //! The types of the readiness report, whose JSON is the output of `status --json` and
 //! `/api/v1/readiness`. A `Verdict` says whether one mirror is ready for a switch or failover, and
-//! lists its problems as `Finding`s, each with a severity and a remedy.
+//! lists its problems as `Finding`s, each with a severity and a remedy. A *pair* is two mirrors in
+//! opposite directions, one at each site, and has two verdicts.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +50,7 @@ pub struct Finding {
     pub topics: Vec<String>,
     /// What was found. Any further lines have the details.
     pub text: String,
-    /// Each command is at the end of a line.
+    /// What the operator should do. Any command in it is at the end of a line.
     pub remedy: String,
     /// Set if the remedy grants a permission to truemirror itself. It is not serialized, because
     /// only `check` needs it, and `check` computes its own findings.
@@ -103,8 +104,9 @@ impl Finding {
         self.severity == Severity::Blocker
     }
 
-    /// The severity when switching in this mirror's direction. Revoked access blocks only that
-    /// switch and not the pair as a whole, because a migration does not plan to fail back.
+    /// Returns the severity for a switch in this mirror's direction. Permissions that were revoked
+    /// on the old cluster after a migration block only a switch back to it. They do not make the
+    /// pair as a whole unready, because a migration does not plan to fail back.
     pub fn severity_for_switch(&self) -> Severity {
         if self.is(Code::AccessRevoked) {
             Severity::Blocker
@@ -165,10 +167,12 @@ pub struct ClusterState {
     pub is_hindered: bool,
     /// The number of the mirror's topics that clients use here.
     pub active_topics: usize,
-    /// The number of finished topics, which stay here and are no longer mirrored.
+    /// The number of topics that stay here and are no longer mirrored, because `truemirror finish`
+    /// has ended their mirroring.
     #[serde(skip_serializing_if = "is_zero")]
     pub finished_topics: usize,
-    /// The rescue topics that the state topic names, and that the cluster no longer has. Only
+    /// The rescue topics, in which a repair saved the records that it removed, that truemirror's
+    /// state topic names but that the cluster no longer has. Only
     /// [`Depth::Contact`](crate::Depth::Contact) asks for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deleted_rescue_topics: Vec<String>,
@@ -190,6 +194,7 @@ impl ClusterState {
 pub struct Process {
     pub id: String,
     pub host: String,
+    /// The address at which the process accepts requests.
     pub listener: String,
     /// The name that the host reports for itself. `None` if the process has an older version.
     pub host_name: Option<String>,
@@ -201,7 +206,8 @@ pub struct Process {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PartitionCounts {
-    /// By the name of the state. A partition without a record is UNKNOWN.
+    /// The number of partitions by the name of their state. A partition that is not in the state
+    /// topic yet is UNKNOWN.
     pub by_state: BTreeMap<String, usize>,
     /// The FAILED partitions that are being repaired automatically.
     pub under_repair: usize,
@@ -215,7 +221,7 @@ pub enum CommandKind {
     Failover,
     /// The topics were made writable manually, without a truemirror process.
     Release,
-    /// The readable state records have the time, but not the kind.
+    /// The state topics that could be read have the time of the command, but not its kind.
     #[serde(other, rename = "move")]
     Unknown,
 }
@@ -277,6 +283,7 @@ impl From<Loss> for LossReport {
 #[serde(default)]
 pub struct Verdict {
     pub mirror: String,
+    /// The name of the mirror in the opposite direction, if this one is part of a pair.
     pub pair: Option<String>,
     /// False for the mirror at the other site of a pair.
     pub is_local: bool,
@@ -287,7 +294,7 @@ pub struct Verdict {
     pub destination: ClusterState,
     /// The topics that a switch of all topics must move.
     pub topics: Vec<String>,
-    /// The upper bound of the records of `loss`.
+    /// The maximum number of records that a failover would lose, which is `most_records` of `loss`.
     pub lag: Option<i64>,
     /// The loss of a failover if the source died now. `None` if it was not asked for, or if the
     /// process has an older version.
@@ -304,21 +311,21 @@ pub struct Verdict {
     pub copied: Option<i64>,
     /// `None` if the states of the partitions are unknown, or were not asked for.
     pub partitions: Option<PartitionCounts>,
-    /// The processes that have the mirror; `None` if they are unknown.
+    /// The running processes that are configured with the mirror; `None` if they are unknown.
     pub processes: Option<Vec<Process>>,
     /// The command that has made a cluster active. Both verdicts of a pair have the same one,
     /// unless both clusters have clients: then each has the command for its source.
     pub last_command: Option<LastCommand>,
     /// Whether the pair denies writes at the source once that is the standby; `None` if unknown.
     pub fences_source: Option<bool>,
-    /// The value of `mirror.policy.shared_address` at the site of the process.
+    /// The value of `mirror.policy.shared_address` at the site of the reporting process.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_shared_address: bool,
     /// The value of `mirror.topics.prefix`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub topic_prefix: String,
-    /// By job: the age of its last read of both clusters. Only the process that coordinates the
-    /// mirror knows it.
+    /// For each sync job, the age of its last read of both clusters. Only the process that
+    /// coordinates the mirror knows it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub read_age_seconds: BTreeMap<String, u64>,
     pub findings: Vec<Finding>,
@@ -338,8 +345,10 @@ impl Verdict {
         self.lag = loss.records().most;
     }
 
-    /// Withdraws a verdict that was computed without the state topic, because its findings and loss
-    /// are those of a mirror without any state. Scripts know this blocker as `not-checked`.
+    /// Replaces the findings with a single blocker, and marks the loss as unknown. This is for a
+    /// verdict that was computed although the state topic could not be read, and that therefore
+    /// describes a mirror without any state. The blocker has the code `not-checked`, which scripts
+    /// rely on.
     pub fn withdraw(&mut self, state_topic: &str) {
         let text = format!(
             "cannot read {state_topic} on {}, so the topic states are unknown",
@@ -371,7 +380,8 @@ impl Verdict {
         self.source.active_topics > 0 || awaits_topics
     }
 
-    /// True if only finished topics are left, so that neither cluster is a standby.
+    /// True if `truemirror finish` has ended the mirroring of all topics, so that neither cluster
+    /// is a standby.
     pub fn has_only_finished(&self) -> bool {
         let clusters = [&self.source, &self.destination];
         let is_idle =
@@ -394,7 +404,8 @@ impl Verdict {
         }
     }
 
-    /// The flags of a `switch` or `failover` of all topics. An address is no name for `--to`.
+    /// Returns the flags for a `switch` or `failover` of all topics. `--to` works only for a pair,
+    /// and needs a cluster name, not an address.
     pub fn flags_for_all(&self) -> String {
         if self.pair.is_none() || self.destination.given_name().is_none() {
             format!("--mirror {} --all", self.mirror)
@@ -414,9 +425,10 @@ pub struct Report {
     pub is_impaired: bool,
     /// The process has not read the state topic to its end, so it may describe old states or none.
     pub is_loading: bool,
-    /// The mirrors that the process coordinates. It serves their commands without forwarding them.
+    /// The mirrors for which this process is the coordinating one. It serves their commands without
+    /// forwarding them.
     pub coordinates: Vec<String>,
-    /// The listeners of the other processes.
+    /// The addresses at which the other processes accept requests.
     pub peers: Vec<String>,
 }
 
@@ -425,7 +437,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_blockers_and_waits_make_a_mirror_not_ready() {
+    fn only_findings_that_block_or_delay_a_switch_make_a_mirror_not_ready() {
         use Severity::{ActionNeeded, Blocker, Note, Wait};
 
         let cases: [(&[_], _); 4] = [
@@ -445,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_withdrawn_verdict_reports_not_checked_and_an_unknown_loss() {
+    fn a_report_made_without_the_state_topic_shows_not_checked_and_an_unknown_loss() {
         let mut verdict = Verdict {
             findings: vec![Finding::new(
                 Severity::ActionNeeded,
@@ -466,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_code_from_a_newer_version_is_handled_by_its_severity() {
+    fn an_unknown_finding_code_from_a_newer_version_is_handled_by_its_severity() {
         let finding = |severity| Finding {
             code: "from-the-future".to_owned(),
             ..Finding::new(severity, Code::NotCopied, "", "")
@@ -493,7 +505,8 @@ mod tests {
 
     #[test]
     fn a_switch_uses_the_mirror_whose_source_has_clients() {
-        // The active topics of both clusters, and whether the mirror is that of this site.
+        // Each case has the number of active topics on each cluster, whether the mirror runs at
+        // this site, and its expected role.
         let cases = [
             (2, 0, false, "leads"),
             (1, 1, false, "leads"),

@@ -1,6 +1,7 @@
 //! Counts the records that a repair would remove from a diverged destination topic, by deleting the
 //! topic or truncating its logs, and how many of them exist only on the destination. It only
-//! counts; `truemirror_rescue` saves those records.
+//! counts. `truemirror_rescue` saves the latter records in a separate topic first, which is called
+//! a *rescue*.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -61,7 +62,8 @@ impl Tally {
 }
 
 impl Subject<'_> {
-    /// `rescue_starts` has the partitions that a rescue would read, each with its first offset.
+    /// Counts the records that removing `extent` would take away. `rescue_starts` has the
+    /// partitions that a rescue would read, each with its first offset.
     pub(super) async fn amount(
         &self,
         extent: Extent<'_>,
@@ -86,14 +88,16 @@ impl Subject<'_> {
         })
     }
 
-    /// Counts the records that only the destination has. Each partition in `rescue_starts` counts
-    /// from that offset on, without the records that the `approval` covers.
+    /// Counts the records that only the destination has. Each partition in `rescue_starts` is
+    /// counted from the given offset on. Records whose removal is already permitted by `approval`
+    /// are left out.
     pub async fn own_records(
         &self,
         rescue_starts: &[(i32, i64)],
         approval: &Approval,
     ) -> Result<u64, Unknown> {
-        // A rescue that only counts writes no timestamp, so its clock is a constant.
+        // This runs a rescue that only counts. It writes no timestamp, so its clock can be a
+        // constant.
         let rescue = Rescue::counting(self.rescue_parts(self.unused_name(), || 0));
 
         let rescue = &rescue;
@@ -133,7 +137,8 @@ impl Subject<'_> {
         Ok(tallies.into_iter().fold(Tally::default(), Tally::plus))
     }
 
-    /// All partitions of the topic share `bytes_read`.
+    /// Counts the records in the `unread` offsets of one partition. It stops reading once
+    /// `bytes_read`, which all partitions of the topic share, reaches `COUNTED_BYTES`.
     async fn count_partition(
         &self,
         index: i32,
@@ -163,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_is_exact_only_if_all_offsets_were_read() {
+    fn a_record_count_is_exact_only_if_all_offsets_were_read() {
         let cases = [
             ("all is read", 9, 9, 3, false),
             ("the last batch ends behind the log", 12, 9, 3, false),

@@ -13,7 +13,7 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::unknown::Unknown;
 
-/// A step that would fail after the removal.
+/// A step that would fail after the diverged records have been removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RepairBlocker {
     /// A permission is missing. truemirror continues automatically once it is granted.
@@ -64,8 +64,8 @@ impl fmt::Display for Resource {
 }
 
 impl RepairBlocker {
-    /// Without this permission the transaction coordinators list nothing, as if no transaction were
-    /// open.
+    /// The blocker for a missing Describe permission on transactional ids. Without it the
+    /// transaction coordinators list nothing, as if no transaction were open.
     pub fn hidden_transactions() -> Self {
         Self::MissingPermission {
             side: Side::Destination,
@@ -85,7 +85,7 @@ impl RepairBlocker {
         }
     }
 
-    /// The blocker with its remedy.
+    /// Returns the message for operators, including the remedy.
     pub fn message(&self, clusters: BySide<&Cluster>) -> String {
         match self {
             Self::Refused(message) | Self::Fatal(message) => message.clone(),

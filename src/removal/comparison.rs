@@ -1,7 +1,8 @@
-//! Compares the source and destination logs of a topic before a repair. It finds out whether they
-//! have diverged, which tail of each log exists only on the destination (its *surplus*), and from
-//! which offset records must be saved to the rescue topic. It uses the same comparison as the
-//! process that mirrors a partition, so that the two always agree.
+//! Compares the source and destination logs of a topic before a *repair*, which deletes or
+//! truncates a diverged destination topic. It finds out whether the logs have diverged, and which
+//! tail of each log exists only on the destination (its *surplus*). It also finds the offset from
+//! which records must first be saved in a separate topic (a *rescue*). It uses the same comparison
+//! as the process that mirrors a partition, so that the two always agree.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,14 +23,14 @@ use super::subject::Subject;
 use super::unknown::Unknown;
 
 /// The result of comparing a topic with its source. The variants are ordered from the best to the
-/// worst, and a topic has the worst verdict of its partitions.
+/// worst, and a topic has the worst result of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicComparison {
     Same,
-    /// A partition is ahead only by the control record that a stop wrote, so mirroring can
-    /// continue.
+    /// A partition is ahead only by a control record that truemirror wrote when it stopped
+    /// mirroring, so mirroring can continue.
     AheadByControlRecord(String),
-    /// A partition becomes FAILED under every policy.
+    /// A partition becomes FAILED, whatever `on_divergence` says.
     Fails(String),
     /// A log could not be read.
     Unknown(String),
@@ -37,7 +38,7 @@ pub enum TopicComparison {
     Differs(String),
 }
 
-/// The offsets from which a rescue reads before these tails are removed.
+/// Returns, for each partition, the offset from which a rescue reads before its surplus is removed.
 pub fn rescue_starts_of(surpluses: &[(i32, Surplus)]) -> Vec<(i32, i64)> {
     let starts = surpluses
         .iter()
@@ -113,8 +114,8 @@ impl Subject<'_> {
         }
     }
 
-    /// By partition: the tail of its log that only the destination has. Leaves out partitions
-    /// without such a tail.
+    /// Returns, for each partition, the tail of its log that only the destination has. Partitions
+    /// without such a tail are left out.
     pub async fn surpluses(&self, partitions: Vec<i32>) -> Result<Vec<(i32, Surplus)>, Unknown> {
         let own_beginnings = &self.own_beginnings().await?;
 
@@ -125,8 +126,10 @@ impl Subject<'_> {
                 return Ok::<_, Unknown>(None);
             };
 
-            // A destination log that ends below the source's log start offset gets a gap. Deleting
-            // the gap's fillers also deletes all earlier records.
+            // The surplus starts below the source's log start offset. After the truncation,
+            // truemirror fills the offsets up to there with placeholder records, and then removes
+            // them with DeleteRecords. That also deletes all earlier records, so the rescue must
+            // include them.
             if let Some(own) = own_beginnings.get(&index)
                 && surplus.from < own.end
             {
@@ -138,8 +141,8 @@ impl Subject<'_> {
         Ok(surpluses.into_iter().flatten().collect())
     }
 
-    /// By partition: the first offset at which the destination can have a record that the source
-    /// never had. A rescue reads from there.
+    /// Returns, for each partition, the first offset at which the destination can have a record
+    /// that the source never had. A rescue reads from there.
     pub async fn rescue_starts(&self) -> Result<Vec<(i32, i64)>, Unknown> {
         self.rescue_starts_in(self.common_partitions().collect())
             .await
@@ -149,7 +152,8 @@ impl Subject<'_> {
     pub async fn rescue_starts_in(&self, partitions: Vec<i32>) -> Result<Vec<(i32, i64)>, Unknown> {
         let own_beginnings = &self.own_beginnings().await?;
 
-        // These ends are read first, so that each later comparison covers all records before them.
+        // These end offsets are read first, so that each later comparison covers all records before
+        // them.
         let mut mirrored = partitions.clone();
         mirrored.retain(|index| self.was_mirroring(*index));
         let mirrored_ends = &self.ends_of(Side::Destination, mirrored).await?;
@@ -162,10 +166,11 @@ impl Subject<'_> {
             let offset = Box::pin(logs.own_from(self.earlier_copy(index))).await;
             let offset = offset.map_err(Unknown::of)?;
 
-            // A repair stops all partitions of its topic. If the source then compacts the last
-            // mirrored records of a healthy one, only the destination has them. They need neither a
-            // rescue nor approval: a stopped partition compares as equal only if the source has a
-            // newer value for each of their keys.
+            // A repair halts mirroring for all partitions of its topic, including healthy ones. If
+            // the source then compacts the last mirrored records of a healthy partition, only the
+            // destination has them. They need neither a rescue nor an operator's approval: a halted
+            // partition compares as equal only if the source has a newer value for each of their
+            // keys.
             if let Some(ends) = mirrored_ends.get(&index)
                 && offset < ends.high_watermark
                 && Box::pin(self.compare_partition(index)).await == TopicComparison::Same
@@ -177,7 +182,7 @@ impl Subject<'_> {
         starts.buffered(PARTITIONS_AT_ONCE).try_collect().await
     }
 
-    /// True if the partition has been mirrored since the last change of direction, and no
+    /// True if the partition has been mirrored since the mirroring direction last changed, and no
     /// difference was found in it.
     fn was_mirroring(&self, index: i32) -> bool {
         let topic_id = self.topics.destination.topic_id;
@@ -188,8 +193,9 @@ impl Subject<'_> {
             && self.state(index).is_some_and(has_no_difference)
     }
 
-    /// For each partition, the range at the start of the destination's log that the source does not
-    /// have, unless the source deleted it while it was the active cluster.
+    /// Returns, for each partition, the offsets at the start of the destination's log that lie
+    /// below the source's log start offset. If the source deleted these records while it was the
+    /// active cluster, the destination may drop them too, and the partition is left out.
     async fn own_beginnings(&self) -> Result<BTreeMap<i32, Range<i64>>, Unknown> {
         let mut beginnings = BTreeMap::new();
         if self.source_began_at.values().all(|offset| *offset == 0) {
@@ -213,7 +219,7 @@ impl Subject<'_> {
         Ok(beginnings)
     }
 
-    /// The truncations that remove these tails.
+    /// Converts the surpluses into the truncations that remove them.
     pub fn cuts(&self, surpluses: &[(i32, Surplus)]) -> Vec<Cut> {
         let cut = |(index, surplus): &(i32, Surplus)| Cut {
             partition: self.partition(*index),

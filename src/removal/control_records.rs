@@ -1,7 +1,7 @@
 //! The mirror keeps offsets identical by writing control records where the source has no record,
-//! for example after compaction. Before a repair removes anything, this file checks whether
-//! mirroring the topic again would need control records, and whether truemirror is authorized to
-//! write them. It writes none.
+//! for example after compaction. Before a repair deletes or truncates a diverged destination topic,
+//! this file checks whether mirroring the topic again would need control records, and whether
+//! truemirror is authorized to write them. It writes none.
 
 use truemirror_domain::side::Side;
 use truemirror_domain::topics::desired::Values;
@@ -19,8 +19,8 @@ pub(super) async fn may_write_control_records(subject: &Subject<'_>) -> Result<b
     Ok(access.map_err(Unknown::of)? == MarkerAccess::Allowed)
 }
 
-/// True if the source has an offset without a record, or will have one by compaction. Reads the
-/// records to copy up to the first such offset.
+/// True if the source has an offset without a record, or is compacted and so will have one. It
+/// reads the logs in `to_copy` until it finds such an offset.
 pub(super) async fn needs_control_records(
     subject: &Subject<'_>,
     source_configs: &Values,

@@ -54,7 +54,7 @@ async fn validate(
     Ok(())
 }
 
-/// Why the topic could not be created again with its configs.
+/// Returns the reason why the topic could not be created again with its configs, if there is one.
 pub(super) async fn creation_blocker(
     subject: &Subject<'_>,
     configs: &BySide<Configs>,
@@ -95,7 +95,8 @@ pub(super) async fn creation_blocker(
         known_limit: &KnownBatchLimit::default(),
     };
 
-    // Overrides that this validation does not cover are validated against the old topic.
+    // The overrides that the validation of the new topic does not cover are validated below, as
+    // config changes of the existing topic.
     let destination = effective(&configs.destination);
     let mut unvalidated: Values = held_configs(&source.effective, &destination)
         .into_iter()
@@ -118,14 +119,17 @@ pub(super) async fn creation_blocker(
         }
     }
 
-    // A tiered topic rejects values that the new topic accepts, if necessary without tiering.
+    // An existing topic with tiered storage rejects some retention and cleanup values. The new
+    // topic accepts them, if necessary by being created without tiered storage, so they are not
+    // validated against the existing one.
     if Tiering::of(&destination) != Tiering::Off {
         unvalidated.retain(|key, _| !key.starts_with("retention.") && &**key != "cleanup.policy");
     }
     overrides_blocker(subject, &destination, unvalidated.into_iter().collect()).await
 }
 
-/// Why the existing topic would not accept these config overrides.
+/// Returns the reason why the existing topic would not accept the config overrides in `held`, if
+/// there is one.
 pub(super) async fn overrides_blocker(
     subject: &Subject<'_>,
     effective: &Values,
@@ -218,7 +222,8 @@ impl Brokers {
             )));
         }
 
-        // Only a validation shows what a policy decides.
+        // The brokers have a topic creation policy. Only a validated creation shows what it
+        // decides, so truemirror needs the permission for that.
         let has_policy = self.configs.contains_key("create.topic.policy.class.name");
         has_policy.then(|| RepairBlocker::MissingPermission {
             side: Side::Destination,
@@ -235,7 +240,8 @@ impl Brokers {
             return configured;
         }
 
-        // Without the permission to read the default, the old topic is the best evidence of it.
+        // Without the permission to read the brokers' default, the replication factor of the
+        // existing topic is the best evidence of it.
         let default = self.configs.get("default.replication.factor");
         let default = default.and_then(|value| value.parse().ok());
         default.or(self.replicas_of_old_topic).unwrap_or(1)
@@ -247,12 +253,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_validation_checks_the_broker_count_and_needs_create_for_a_policy() {
+    fn without_a_validated_creation_checks_the_broker_count_and_needs_create_for_a_policy() {
         let default_3 = Some(("default.replication.factor", "3"));
         let default_1 = Some(("default.replication.factor", "1"));
         let policy = Some(("create.topic.policy.class.name", "Strict"));
 
-        // Two brokers with this config, the replication factor, and the replicas of the old topic.
+        // There are two brokers. Each case has a broker config, the replication factor, the
+        // replicas of the old topic, and the expected outcome.
         let cases = [
             (None, 2, Some(3), "allowed"),
             (None, 3, Some(1), "too few brokers"),

@@ -18,7 +18,7 @@ use super::needs::Extent;
 use super::subject::Subject;
 use super::unknown::Unknown;
 
-/// By group: its offsets in one topic.
+/// The committed offsets of each group in one topic.
 pub type GroupPositions = BTreeMap<Arc<str>, OffsetsByPartition>;
 
 /// The committed offsets of all groups on one cluster.
@@ -30,7 +30,7 @@ pub struct ClusterGroupOffsets {
 }
 
 impl ClusterGroupOffsets {
-    /// Fails unless every coordinator responds.
+    /// Reads the committed offsets of all groups. Fails unless every group coordinator responds.
     #[truemirror_host::boxed]
     pub async fn read(cluster: &Cluster, timeout: Duration) -> Result<Self, Unknown> {
         let groups = read_all_groups(cluster, &|_| true, timeout).await;
@@ -46,7 +46,7 @@ impl ClusterGroupOffsets {
                     }
                 }
                 Err(ErrorCode::GROUP_AUTHORIZATION_FAILED) => consumer_offsets.hidden.push(group),
-                // The group was deleted after the listing.
+                // The group was deleted after the groups were listed.
                 Err(ErrorCode::GROUP_ID_NOT_FOUND) => {}
                 Err(code) => {
                     let side = cluster.side();
@@ -67,18 +67,19 @@ impl ClusterGroupOffsets {
     }
 }
 
-/// The effect of a removal on the groups of the destination.
+/// The effect of a repair on the consumer groups of the destination.
 #[derive(Debug, Default)]
 pub struct GroupMoves {
-    /// By partition: the end of the records that the source has, too.
+    /// For each partition, the end offset of the records that the source has too.
     pub cuts: OffsetsByPartition,
     /// Where each group resumes in the partitions in which its committed offset becomes invalid.
     pub positions: GroupPositions,
 }
 
 impl Subject<'_> {
-    /// `consumer_offsets` are the destination's committed offsets. The logs are compared only if deleting
-    /// the topic would delete a committed offset.
+    /// Works out where the groups resume after `extent` is removed. `consumer_offsets` are the
+    /// destination's committed offsets. The logs are compared only if deleting the topic would
+    /// delete a committed offset.
     pub async fn group_moves(
         &self,
         extent: Extent<'_>,

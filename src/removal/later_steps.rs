@@ -27,8 +27,8 @@ const TO_COPY: &str = "mirror it again";
 const TO_RESCUE: &str = "save the records that only the destination has";
 
 impl Subject<'_> {
-    /// The steps that would fail once these records are gone; empty if the topic can be mirrored
-    /// afterwards.
+    /// Returns the steps that would fail once the records in `extent` are gone; empty if the topic
+    /// can be mirrored afterwards.
     pub async fn obstacles(&self, extent: Extent<'_>) -> Result<Vec<RepairBlocker>, Unknown> {
         let mut obstacles = Vec::new();
         let at_source = self.mirroring_blocker(Side::Source, &[READ, DESCRIBE_CONFIGS]);
@@ -41,7 +41,7 @@ impl Subject<'_> {
                 .await?,
         );
 
-        // The other checks need these permissions.
+        // The remaining checks themselves need these permissions, so they cannot run without them.
         if !obstacles.is_empty() {
             return Ok(obstacles);
         }
@@ -75,7 +75,8 @@ impl Subject<'_> {
         Ok(obstacles)
     }
 
-    /// Why the records that only the destination has could not be saved.
+    /// Returns the reason why the records that only the destination has could not be saved in a
+    /// separate topic (the *rescue topic*), if there is one.
     pub(super) async fn rescue_blocker(&self) -> Result<Option<RepairBlocker>, Unknown> {
         let topic = RescueTopic {
             name: &self.unused_name(),
@@ -107,7 +108,8 @@ impl Subject<'_> {
         )
     }
 
-    /// Why the topic would not accept its config overrides after a truncation.
+    /// Returns the reason why the topic would not accept the config overrides for mirroring after a
+    /// truncation, if there is one.
     async fn config_blocker(
         &self,
         configs: &BySide<Configs>,
@@ -120,8 +122,8 @@ impl Subject<'_> {
         overrides_blocker(self, &destination.effective, held).await
     }
 
-    /// The permissions on the topic that mirroring needs on one cluster, and that truemirror is
-    /// missing.
+    /// Returns a blocker if truemirror is missing any of the `needed` permissions on the topic on
+    /// one cluster.
     async fn mirroring_blocker(
         &self,
         side: Side,

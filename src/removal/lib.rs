@@ -1,7 +1,7 @@
 //! Previews the repair of a diverged topic: whether the destination differs from the source, which
 //! records `on_divergence` would remove by deleting or truncating it, and whether every later step
-//! is allowed. `plan`, `check`, dry runs and the mirror's coordinator all use this crate, so they
-//! agree. It never changes a cluster.
+//! is allowed. `plan`, `check`, dry runs and the process that carries out the repair all use this
+//! crate, so they agree. It never changes a cluster.
 
 mod amount;
 mod blocker;

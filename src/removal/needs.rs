@@ -11,12 +11,12 @@ use truemirror_verify::{Ends, Surplus};
 
 use super::blocker::RepairBlocker;
 
-/// The records that a removal takes away.
+/// The records that a repair removes from the destination.
 #[derive(Clone, Copy, Debug)]
 pub enum Extent<'a> {
     /// The whole topic.
     Topic,
-    /// By partition: the tail of its log.
+    /// The tail of the log in each of these partitions.
     Ends(&'a [(i32, Surplus)]),
 }
 
@@ -30,13 +30,15 @@ pub(super) struct LogToCopy {
 }
 
 impl LogToCopy {
-    /// True if the source has removed the first offsets that the destination needs.
+    /// True if the source has already deleted the first offsets that the destination needs, so that
+    /// they have to be covered by fillers.
     pub(super) fn begins_with_gap(&self) -> bool {
         self.from < self.source.log_start
     }
 }
 
-/// Leaves out the partitions that lose no record.
+/// Returns the source logs that must be mirrored again after `extent` is removed. Partitions that
+/// lose no record are left out.
 pub(super) fn logs_to_copy(
     extent: Extent<'_>,
     source_ends: &BTreeMap<i32, Ends>,
@@ -58,7 +60,8 @@ pub(super) fn logs_to_copy(
     logs.collect()
 }
 
-/// The operations on the destination topic that the removal and the next copy need.
+/// Returns the ACL operations on the destination topic that are needed to remove `extent` and to
+/// mirror the topic again.
 pub(super) fn destination_operations(
     extent: Extent<'_>,
     to_copy: &[LogToCopy],
@@ -66,14 +69,16 @@ pub(super) fn destination_operations(
 ) -> Vec<Operation> {
     let mut operations = Vec::new();
 
-    // Under a write fence, Write always appears to be denied. The mirror takes over the fence
-    // before it removes anything.
+    // While truemirror's own ACLs deny writes to the standby (the *write fence*), Write always
+    // appears to be denied, so it is not checked. The mirror takes over these ACLs before it
+    // removes anything.
     if !has_write_fence {
         operations.push(WRITE);
     }
     operations.extend([READ, DESCRIBE_CONFIGS, ALTER_CONFIGS]);
 
-    // DeleteRecords removes the fillers before the source's log start offset.
+    // The fillers before the source's log start offset are removed with DeleteRecords, which needs
+    // Delete just as deleting the topic does.
     if matches!(extent, Extent::Topic) || to_copy.iter().any(LogToCopy::begins_with_gap) {
         operations.push(DELETE);
     }
@@ -131,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn needs_delete_to_recreate_or_to_truncate_below_the_source_log_start() {
+    fn the_delete_permission_is_needed_to_recreate_or_to_truncate_below_the_source_log_start() {
         let cases = [
             (None, true),
             (Some(cut(1, 49)), true),

@@ -16,7 +16,7 @@ use super::needs::Extent;
 use super::subject::Subject;
 use super::unknown::Unknown;
 
-/// The next thing that happens to a topic whose desired state is MIRRORING.
+/// What would happen next to a topic that is supposed to be mirrored.
 #[derive(Clone, Debug)]
 pub enum Preview {
     /// Mirroring continues. The message may contain a warning.
@@ -27,20 +27,22 @@ pub enum Preview {
     /// A partition becomes FAILED with this reason, and no record is removed: either no policy can
     /// repair it, or `truncate` finds nothing to truncate.
     Fails(String),
+    /// The logs differ, and the policy deletes or truncates the destination topic.
     Removes(Removal),
 }
 
 /// A deletion or a truncation.
 #[derive(Clone, Debug)]
 pub struct Removal {
-    /// The first difference.
+    /// A description of the first difference between the logs.
     pub reason: String,
-    /// By partition: the tail that is removed. Empty if the topic is deleted.
+    /// For each partition, the tail of the log that is removed. Empty if the topic is deleted.
     pub cuts: Vec<(i32, Surplus)>,
-    /// The partitions that a rescue would read, each with its first offset.
+    /// The partitions whose records would first be saved in a separate topic (a *rescue*), each
+    /// with the first offset to read.
     pub rescue_starts: Vec<(i32, i64)>,
     pub amount: Amount,
-    /// Nothing is removed while there are any.
+    /// The steps that would fail. Nothing is removed while there are any.
     pub obstacles: Vec<RepairBlocker>,
 }
 
@@ -72,8 +74,9 @@ impl Decision {
 }
 
 impl Subject<'_> {
-    /// Compares the partitions that are not being copied, and counts the records that the policy
-    /// would remove.
+    /// Compares the partitions that are not currently being mirrored, and counts the records that
+    /// the policy would remove. A truncation needs `takeover`, with which truemirror briefly joins
+    /// the destination as a broker.
     #[truemirror_host::boxed]
     pub async fn preview(&self, takeover: Option<&Takeover>) -> Result<Preview, Unknown> {
         let is_copied = |index: &i32| {
@@ -101,11 +104,13 @@ impl Subject<'_> {
         Ok(preview)
     }
 
-    /// An upper bound for what a repair could remove, based only on the destination's offsets.
-    /// Otherwise a topic that is too large for [`Self::preview`] could never be approved.
+    /// Returns an upper bound for what a repair could remove, based only on the destination's
+    /// offsets. It is the fallback for a topic that is so large that [`Self::preview`] times out,
+    /// whose repair an operator could otherwise never approve.
     pub async fn upper_bound(&self) -> Result<Removal, Unknown> {
         let logs = self.ends(Side::Destination).await?;
-        // Without the source, the operator could not tell a large topic from a dead cluster.
+        // Fail if the source does not respond. Otherwise the operator could not tell whether the
+        // preview timed out because the topic is large or because the source is down.
         self.ends(Side::Source).await?;
 
         let whole_log = |log: &Ends| Surplus {
@@ -187,8 +192,9 @@ impl Subject<'_> {
         }))
     }
 
-    /// Why truemirror could not perform these truncations. A retriable error is not a blocker,
-    /// because the truncation proceeds once the error clears.
+    /// Returns the reason why truemirror could not join the destination as a broker to perform
+    /// these truncations. A retriable error is not a blocker, because the truncation proceeds once
+    /// the error clears.
     async fn takeover_blocker(
         &self,
         takeover: Option<&Takeover>,

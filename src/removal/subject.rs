@@ -1,7 +1,10 @@
-//! Defines `Subject`, the topic that a repair might delete or truncate on the destination. It
-//! bundles the topic's metadata on both clusters, its recorded state and the mirror's settings, and
-//! has helpers for connections, end offsets and log readers. The other files of this crate add the
-//! comparisons and checks as methods.
+//! Defines `Subject`, the diverged topic that a repair might delete or truncate on the destination.
+//! It bundles the topic's metadata on both clusters, its entries in truemirror's state topic and
+//! the mirror's settings, and has helpers for connections, end offsets and log readers. The other
+//! files of this crate add the comparisons and checks as methods.
+//!
+//! Before a repair removes records that only the destination has, it saves them in a *rescue
+//! topic*.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -39,6 +42,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Settings {
     pub mirror: Arc<str>,
     pub on_divergence: OnDivergence,
+    /// Whether a repair saves records in a rescue topic before it removes them.
     pub rescue: bool,
     pub keep_deleted: Option<Duration>,
     pub replication_factor: i16,
@@ -68,21 +72,23 @@ pub struct Subject<'a> {
     pub settings: &'a Settings,
     pub clusters: BySide<&'a Cluster>,
     pub name: &'a Arc<str>,
-    /// The topic as each cluster lists it.
+    /// The topic's metadata on each cluster.
     pub topics: BySide<&'a TopicMetadata>,
-    /// The recorded states by partition.
+    /// The state of each partition, from the state topic.
     pub states: &'a [(i32, PartitionValue)],
-    /// By partition: the records that both logs have from an earlier copy.
+    /// For each partition, the records that both logs are known to have because they were mirrored
+    /// earlier.
     pub common_records: &'a [CommonRecords],
-    /// For each partition, the source's log start offset when it became the active cluster. It
-    /// never had earlier records in that role.
+    /// For each partition, the source's log start offset when it became the active cluster. As the
+    /// active cluster, it never had any earlier records.
     pub source_began_at: &'a OffsetsByPartition,
-    /// The notes that explain the holes of a topic that is not compacted any more.
+    /// What the state topics say about earlier compaction. It explains missing offsets in a topic
+    /// that is not compacted any more.
     pub compaction: &'a CompactionNotes,
-    /// The recorded config values that `stop` restores.
+    /// The original values of the overridden configs, which are restored when mirroring stops.
     pub restored_configs: &'a [ConfigChange],
-    /// True while a switch denies Write on the destination topic, also to truemirror. The mirror
-    /// takes that fence over before it removes anything.
+    /// True while the ACLs from an earlier switch deny Write on the destination topic, also to
+    /// truemirror. The mirror takes over these ACLs before it removes anything.
     pub has_write_fence: bool,
 }
 
@@ -125,7 +131,8 @@ impl<'a> Subject<'a> {
         rescue_topic(self.name, 0)
     }
 
-    /// The records of a partition that both logs have from an earlier copy.
+    /// Returns the records of a partition that both logs are known to have because they were
+    /// mirrored earlier.
     pub(super) fn earlier_copy(&self, partition: i32) -> CommonRecords {
         let position = usize::try_from(partition).ok();
         let common = position.and_then(|position| self.common_records.get(position));
@@ -160,8 +167,8 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// The replication factor of a rescue topic. Its records come from the destination topic, and
-    /// belong in the source topic.
+    /// Chooses the replication factor of a rescue topic. Its records come from the destination
+    /// topic and belong in the source topic, so it starts from the higher factor of the two.
     pub async fn rescue_replication_factor(&self) -> Result<i16, Unknown> {
         let of_new_topic = self.replication_of_new_topic();
         let replication = Replication {
@@ -178,7 +185,7 @@ impl<'a> Subject<'a> {
         )
     }
 
-    /// The arguments of a rescue into `rescue_topic`.
+    /// Returns the arguments for saving this topic's records in `rescue_topic`.
     pub fn rescue_parts(&self, rescue_topic: Arc<str>, wall_clock_ms: fn() -> i64) -> RescueParts {
         RescueParts {
             source: self.clusters.source.clone(),
@@ -201,7 +208,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Requests the ends of all partitions from the leaders of one side.
+    /// Requests the start and end offsets of all partitions from their leaders on one cluster.
     pub async fn ends(&self, side: Side) -> Result<BTreeMap<i32, Ends>, Unknown> {
         let indexes = self.topics[side].partitions.keys();
         self.ends_of(side, indexes.copied().collect()).await

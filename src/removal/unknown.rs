@@ -1,6 +1,6 @@
-//! The error for when the preview of a repair cannot read something it needs, so that it is unknown
-//! which records would be removed or whether that is allowed. A permanent rejection is not reported
-//! here, but as a blocker.
+//! The error for when truemirror cannot read something it needs to preview a repair, which deletes
+//! or truncates a diverged topic. It is then unknown which records would be removed or whether that
+//! is allowed. A permanent rejection is not reported here, but as a `RepairBlocker`.
 
 use std::sync::Arc;
 

@@ -1,14 +1,15 @@
-//! Groups records into size-limited batches, both for writing them to a rescue topic (where records
-//! are saved before a repair removes them) and for replaying them from there.
+//! Groups records into size-limited batches, both for writing them to a rescue topic and for
+//! sending them from there to the active cluster. A rescue topic is where records are saved before
+//! truemirror removes them from a diverged standby.
 
 use bytes::Bytes;
 use truemirror_wire::records::Record;
 
-/// The bytes of one batch of the rescue topic. A larger record has a batch of its own.
+/// The maximum size of one batch. A larger record gets a batch of its own.
 const BATCH_BYTES: usize = 512 * 1024;
 
 /// An upper bound on the bytes that a record needs besides its key, value and own headers: lengths,
-/// deltas and our three headers.
+/// deltas and the three headers that truemirror adds.
 const RECORD_OVERHEAD: usize = 160;
 
 /// An upper bound on the bytes for the two lengths of a header.
@@ -21,7 +22,8 @@ pub(super) struct Batcher {
 }
 
 impl Batcher {
-    /// Returns the previous batch if this record does not fit into it.
+    /// Adds a record. If it does not fit into the current batch, returns that batch and starts a
+    /// new one.
     pub(super) fn push(&mut self, record: Record) -> Option<Vec<Record>> {
         let size = largest_size(&record);
         let full_batch = if self.bytes.saturating_add(size) > BATCH_BYTES {

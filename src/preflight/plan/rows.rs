@@ -10,7 +10,7 @@ use truemirror_terminal::output::to_json;
 /// The value of `Row::mirror` for objects that mirrors share.
 pub(super) const ALL: &str = "all";
 
-// The values of `Row::what` by which rows are selected.
+// The values of `Row::what` that other code matches on, and that therefore have a constant.
 pub(super) const SOURCE: &str = "source";
 pub(super) const DESTINATION: &str = "destination";
 pub(super) const TOPIC: &str = "topic";
@@ -34,7 +34,7 @@ pub enum Action {
     Set,
     /// Removes it. For a config, the broker's default applies again.
     Remove,
-    /// Sets the value while the topic is mirrored.
+    /// Overrides a topic config with this value for as long as the topic is mirrored.
     Hold,
     /// Commits offsets.
     Commit,
@@ -46,7 +46,8 @@ pub enum Action {
     Unknown,
     /// `run` would reject it.
     Refused,
-    /// Stops the topic: the copy becomes an ordinary topic.
+    /// Stops mirroring the topic, so that its copy on the destination becomes an ordinary, writable
+    /// topic.
     Stop,
 }
 

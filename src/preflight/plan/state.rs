@@ -14,7 +14,8 @@ pub(super) fn row(state: &config::State, action: Action, error: &SurveyError) ->
     Row::new(ALL, WHAT, &*state.topic, action).remark(error.to_string())
 }
 
-/// The rows of a new topic, or the errors of an existing one.
+/// Returns the rows for creating the state topic. If it exists already, returns one row for each
+/// problem with it.
 pub(super) async fn rows(state: &config::State, destination: &Connected) -> Vec<Row> {
     let refused = |error| row(state, Action::Refused, &error);
     if let Some(topic) = destination.listing.topics.get(&*state.topic) {

@@ -31,7 +31,8 @@ impl fmt::Display for Plan {
 }
 
 impl Plan {
-    /// The output of the command. `config` is that of the plan.
+    /// Returns the output of the command. `config` is the configuration from which the plan was
+    /// made.
     #[doc(hidden)]
     pub fn text(&self, config: &Config, detail: Detail) -> String {
         let pair = match config.mirrors.as_slice() {
@@ -41,7 +42,9 @@ impl Plan {
         self.list(pair.as_ref(), detail)
     }
 
-    /// With the clusters of a `pair`, one heading replaces those of the mirrors.
+    /// Renders the entries under one heading per mirror. If the configuration describes two sites
+    /// that mirror to each other, `pair` has the names of their clusters, and a single heading
+    /// names those instead.
     fn list(&self, pair: Option<&BySide<String>>, detail: Detail) -> String {
         let entries = match detail {
             Detail::Folded => grouped(&self.rows, Row::merge_key),
@@ -83,7 +86,7 @@ impl Plan {
     }
 }
 
-/// The lines for `row` and `others`, which have the same likeness.
+/// Returns the lines of one entry, which covers `row` and the `others` with the same `MergeKey`.
 fn entry(row: &Row, others: &[&Row]) -> String {
     let (subject, key) = row.subject();
     let mut subjects = vec![subject];
@@ -139,7 +142,8 @@ fn change(row: &Row) -> String {
 }
 
 impl Row {
-    /// The topic or group, and the key of its config.
+    /// Splits the row's name into the topic or group and the config key. The key is empty unless
+    /// the row is about a config.
     fn subject(&self) -> (&str, &str) {
         match self.what {
             "config" | "held config" => self.name.split_once(' ').unwrap_or((&self.name, "")),
@@ -168,7 +172,7 @@ impl Row {
     }
 }
 
-/// Rows with the same likeness share an entry.
+/// Rows with an equal `MergeKey` are printed as one entry.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct MergeKey<'r> {
     mirror: &'r str,
@@ -185,8 +189,9 @@ struct Details<'r> {
     key: &'r str,
     from: Option<&'r str>,
     to: Option<&'r str>,
-    /// The words of the remark, without the name of the topic or group. [`Row`] is a released type
-    /// and cannot gain a field for the kind of remark, so the words serve as one.
+    /// The words of the remark, without the name of the topic or group, so that remarks that differ
+    /// only in that name are equal. A field for the kind of remark would be simpler, but [`Row`] is
+    /// part of the released API and cannot gain one.
     remark: Vec<&'r str>,
 }
 

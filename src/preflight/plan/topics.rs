@@ -18,12 +18,13 @@ use super::rows::{Action, Row, TOPIC};
 use crate::survey::MirrorClusters;
 use crate::survey::topics::{MirrorTopics, Topic, TopicPlan};
 
-/// True if any topic is not stopped.
+/// True if `count_active` counts at least one topic.
 pub(super) fn any_is_active(topics: &MirrorTopics) -> bool {
     count_active(topics) > 0
 }
 
-/// The number of topics that are not stopped.
+/// Counts the topics, except those whose mirroring is stopped and those that this mirror currently
+/// leaves to the mirror in the opposite direction.
 pub(super) fn count_active(topics: &MirrorTopics) -> usize {
     let stopped = |topic: &Topic| {
         matches!(
@@ -88,8 +89,8 @@ fn topic_rows(
             creation,
             creatable,
         } => {
-            // The destination may not report all configs of the new topic, so add the requested
-            // ones.
+            // The destination's response to the validation may not list all configs of the new
+            // topic, so add the requested ones.
             let mut in_force = creatable.configs.clone();
             in_force.extend(creation.configs.clone());
             let held = held_configs(&source.effective, &in_force);
@@ -235,7 +236,7 @@ mod tests {
         SourceConfigs { own, effective }
     }
 
-    /// `action what name: from -> to (remark)`
+    /// Formats each row of the topic as `action what name: from -> to (remark)`.
     fn shown(topic: &Topic) -> Vec<String> {
         let rows = topic_rows("m", "t", topic, &|key| key == "excluded.key").into_iter();
         rows.map(|row| {

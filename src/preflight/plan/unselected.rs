@@ -1,6 +1,6 @@
 //! The part of `truemirror plan` that lists mirrored topics that `mirror.topics` no longer selects.
-//! Depending on `on_unselected`, `run` stops them permanently or keeps them read-only. The state
-//! topic has all the facts, so no request is sent.
+//! Depending on `on_unselected`, `run` permanently stops mirroring them or keeps them read-only.
+//! truemirror's internal state topic has all the facts, so no request is sent.
 
 use truemirror_config::OnUnselected;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -8,7 +8,7 @@ use truemirror_domain::state_topic::state::DesiredState;
 use super::rows::{Action, Row, TOPIC};
 use crate::survey::MirrorClusters;
 
-/// A row for each of these topics.
+/// Returns a row for each mirrored topic that is no longer selected.
 pub(crate) fn rows(clusters: &MirrorClusters<'_>) -> Vec<Row> {
     let mirror = clusters.mirror.name.as_str();
     let selection = &clusters.mirror.topics;

@@ -18,7 +18,8 @@ const WHAT: &str = "SCRAM user";
 /// Users with the names of their mechanisms.
 type Users = BTreeMap<Arc<str>, Vec<&'static str>>;
 
-/// One row for each missing user, or a row with the reason why they are unknown.
+/// Returns one row for each missing user. If a cluster cannot list its users, returns a single row
+/// with the reason.
 pub(super) async fn rows(clusters: &MirrorClusters<'_>) -> Vec<Row> {
     let (source, destination) = tokio::join!(
         read_users(clusters.source),

@@ -27,7 +27,7 @@ pub(crate) struct FirstAcls {
     pub(crate) access: DefaultAccess,
 }
 
-/// `rules` are all ACLs of both clusters.
+/// Predicts the ACL changes of the next sync. `rules` are all existing ACLs of both clusters.
 pub(crate) async fn plan_acls(
     clusters: &MirrorClusters<'_>,
     pairing: Option<&Pairing>,
@@ -75,8 +75,8 @@ fn changes(
     };
     let mut changes = acl_step(facts, |rule| clusters.mirror.acls.filter.matches(rule));
 
-    // The Deny ACLs of truemirror's fences are not synced, and an ACL that another mirror also
-    // syncs is not removed.
+    // truemirror creates Deny ACLs of its own (*fences*) to keep clients off the standby cluster,
+    // and these are not synced. An ACL that another mirror also syncs is not removed.
     if changes.create.iter().any(may_be_fence) {
         changes.create = &changes.create - &clusters.states.fence_rules(source_states);
     }

@@ -36,10 +36,12 @@ const NOTABLE: Duration = Duration::from_secs(1);
 pub struct TopicCost {
     pub topic: Arc<str>,
     pub time: Duration,
-    /// The source's log start offset is above the end of a copy.
+    /// The source's log start offset is above the end of the destination's log in some partition,
+    /// so there is a prefix or a gap to fill.
     pub has_prefix: bool,
+    /// The description for the operator.
     pub found: String,
-    /// The remedy, if `run` would fail a partition for `prefix_limit`.
+    /// The remedy, if `run` would fail a partition because its prefix exceeds `prefix_limit`.
     pub refusal: Option<String>,
 }
 
@@ -53,7 +55,7 @@ impl TopicCost {
 #[derive(Debug)]
 pub struct TotalCost {
     pub found: String,
-    /// A faster method, with its lines of configuration.
+    /// Advice on a faster method, including the configuration lines that select it.
     pub faster: Option<String>,
 }
 
@@ -68,8 +70,8 @@ pub struct Costs {
     pub unreadable: Option<SurveyError>,
 }
 
-/// Estimates the cost of what remains to be mirrored of `topics`. The `deleted` topics are mirrored
-/// from scratch.
+/// Estimates the cost for the parts of `topics` that remain to be mirrored. The `deleted` topics
+/// will be deleted on the destination and mirrored from scratch.
 #[boxed]
 pub async fn estimate(
     clusters: &MirrorClusters<'_>,
@@ -117,17 +119,18 @@ fn needs_cleaner(topics: &[TopicRanges]) -> bool {
 /// The total cost of several offset ranges.
 #[derive(Clone, Copy, Debug, Default)]
 struct FillCost {
-    /// The time of all fills, one after the other. The hosts of the brokers share it.
+    /// The time that all fills would take one after the other. In practice this work is divided
+    /// among the broker hosts.
     filling: Duration,
     /// The longest fill of one partition.
     longest: Duration,
-    /// Partitions that skip to their log start offset in a takeover.
+    /// The number of partitions that skip to the source's log start offset in a takeover.
     jumps: u32,
-    /// Partitions that get their records in a takeover.
+    /// The number of partitions with holes whose records are written during a takeover.
     served: u32,
-    /// On all replicas, at the peak.
+    /// The peak disk usage, summed over all replicas.
     disk_bytes: u64,
-    /// On all replicas, after the fill.
+    /// The disk usage that remains after the fill, summed over all replicas.
     kept_bytes: u64,
 }
 
@@ -143,9 +146,10 @@ impl FillCost {
                 self.jumps = self.jumps.saturating_add(1);
                 return;
             }
-            // Each replica cleans its own log.
+            // The log cleaner has to remove the fillers on each replica separately.
             (FillStrategy::Bulk, Kind::Holes) => cost.time.saturating_mul(replicas),
-            // A follower does not read the records, so it counts half.
+            // The leader counts in full. A follower stores the batches without reading their
+            // records, so it counts half.
             (FillStrategy::Bulk, Kind::Prefix | Kind::Gap) => {
                 cost.time.saturating_mul(replicas.saturating_add(1)) / 2
             }
@@ -164,18 +168,20 @@ impl FillCost {
 #[derive(Clone, Debug)]
 struct Setup {
     fill: Fill,
+    /// The configuration has a `[destination.takeover]` table.
     has_takeover_table: bool,
-    /// The hosts of the destination's brokers; at least 1.
+    /// The number of hosts on which the destination's brokers run; at least 1.
     hosts: u32,
-    /// The partitions that get records in one takeover; at least 1.
+    /// How many partitions can get their records in one takeover; at least 1.
     served_in_takeover: u32,
-    /// Why the destination's cleaner cannot remove bulk fillers.
+    /// Why the destination's log cleaner cannot remove the fillers of a bulk fill.
     cleaner_blocker: Option<String>,
 }
 
 impl Setup {
-    /// Assumes that the controllers accept truemirror as a broker, and that no group consumes a
-    /// copy that has a gap. Holes count as a bulk fill if that covers most of their offsets.
+    /// Predicts how `run` would fill one range. It assumes that the controllers accept truemirror
+    /// as a broker, and that no group consumes a destination topic that has a gap. The holes of a
+    /// partition count as filled in bulk if a bulk fill can cover most of its offsets.
     fn way(&self, topic: &TopicRanges, part: &Part, method: Method) -> FillStrategy {
         let is_cleaned = part.is_cleanable
             && self.cleaner_blocker.is_none()
@@ -203,7 +209,8 @@ impl Setup {
         work
     }
 
-    /// Takeovers run one at a time, while fills run on all hosts in parallel.
+    /// Returns the elapsed time for `work`. Takeovers run one at a time, while fills run on all
+    /// hosts in parallel.
     fn time(&self, work: FillCost) -> Duration {
         let for_jumps = work.jumps.div_ceil(number(TAKEOVER_PARTITIONS));
         let takeovers = for_jumps.saturating_add(work.served.div_ceil(self.served_in_takeover));
@@ -214,8 +221,8 @@ impl Setup {
             .saturating_add(led)
     }
 
-    /// If the configured method is slow, the methods that take at most half the time. A method that
-    /// needs no access to the controllers comes first.
+    /// If the configured method is slow, returns the methods that take at most half the time. A
+    /// method that needs no access to the controllers comes first.
     fn faster(&self, topics: &[TopicRanges]) -> Vec<(Method, Duration)> {
         let mut to_beat = self.time(self.work(topics, self.fill.method));
         let mut faster = Vec::new();
@@ -311,7 +318,8 @@ impl Setup {
         }
     }
 
-    /// The remedy for a prefix above the limit. Of the `faster` methods it offers only a takeover.
+    /// Returns the remedy for a prefix that exceeds `prefix_limit`. Of the `faster` methods it
+    /// offers only a takeover.
     fn limit_remedy(&self, prefix: &Part, faster: &[(Method, Duration)]) -> String {
         let offsets = prefix.fill_range.missing;
         let raise = format!("raise mirror.fill.prefix_limit to {offsets}, or exclude the topic");
@@ -461,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn time_and_disk_space_are_estimated_for_each_fill_method() {
+    fn time_and_disk_space_are_estimated_for_each_method_of_filling_unused_offsets() {
         let prefixes = topic(Kind::Prefix, &[2_000_000_000; 6]);
         let changelog = topic(Kind::Holes, &[11_000_000; 6]);
         let gap = topic(Kind::Gap, &[1_000_000_000]);
@@ -512,9 +520,9 @@ mod tests {
     }
 
     #[test]
-    fn fill_time_is_divided_among_hosts_and_grows_with_the_replicas() {
-        // The kind, the offsets of each partition, the partitions, the hosts, and the seconds with
-        // three replicas.
+    fn the_time_to_fill_unused_offsets_is_divided_among_hosts_and_grows_with_replicas() {
+        // Each case has the kind of range, the missing offsets per partition, the number of
+        // partitions and of hosts, and the expected seconds with three replicas.
         for (kind, missing, partitions, hosts, wanted) in [
             (Kind::Prefix, 2_000_000_000, 1_000, 1, 400_000),
             (Kind::Prefix, 2_000_000_000, 1_000, 4, 100_000),
@@ -536,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disabled_log_cleaner_is_reported_and_forces_control_records() {
+    fn a_disabled_log_cleaner_is_reported_and_holes_are_then_filled_with_control_records() {
         let setup = Setup {
             cleaner_blocker: Some("the cleaner of broker 1 is off".to_owned()),
             ..setup(Method::Append)
@@ -546,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_above_the_limit_is_rejected_with_a_remedy() {
+    fn a_source_log_start_offset_above_the_prefix_limit_is_rejected_with_a_remedy() {
         let mut low = setup(Method::Append);
         low.fill.prefix_limit = 39;
         let cost = low.topic(&topic(Kind::Prefix, &[39, 41, 40]));
@@ -565,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn the_total_sums_all_topics_and_suggests_the_settings_of_a_faster_method() {
+    fn the_total_cost_sums_all_topics_and_suggests_the_settings_of_a_faster_method() {
         let append = setup(Method::Append);
         assert!(append.total(&[topic(Kind::Prefix, &[40])], &[]).is_none());
         let unknown = append.total(&[], &["u".into()]).unwrap();

@@ -8,8 +8,9 @@ use truemirror_kafka::admin::{ConfigEntry, Configs, NewTopic, creatable_topic, d
 
 use super::MirrorClusters;
 
-/// `run` derives the defaults from the configs of its state topic. If that topic does not exist
-/// yet, a validate-only creation reveals them.
+/// Returns the defaults, or `None` if they cannot be read. `run` derives them from the configs of
+/// truemirror's internal state topic. If that topic does not exist yet, a validate-only creation
+/// reveals them.
 pub(super) async fn destination_defaults(clusters: &MirrorClusters<'_>) -> Option<Configs> {
     let destination = clusters.destination;
     let name: Arc<str> = clusters.config.state.topic.as_str().into();

@@ -15,7 +15,8 @@ use super::Connected;
 /// individual responses.
 const PINGS: usize = 5;
 
-/// `None` if `limits.memory` does not limit the throughput from the nearest broker of `source`.
+/// Measures the round trip to the nearest broker of `source`, and returns the memory that this
+/// distance needs. `None` if `limits.memory` does not limit the throughput.
 #[boxed]
 pub async fn measure(config: &Config, mirror: &Mirror, source: &Connected) -> Option<MemoryNeed> {
     let rates = [

@@ -36,13 +36,13 @@ const SAMPLED_FROM: i64 = 2_000;
 
 const HORIZONS_AT_ONCE: usize = 16;
 
-/// A range of one partition.
+/// One range of offsets without records in one partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Part {
     pub(super) partition: i32,
     pub(super) fill_range: FillRange,
-    /// For holes: this is the first copy of a compacted topic, so the cleaner can remove bulk
-    /// fillers.
+    /// Only for holes: the topic is compacted and is being mirrored for the first time, so the log
+    /// cleaner can remove the placeholder records of a bulk fill.
     pub(super) is_cleanable: bool,
     /// The number of offsets that are left to copy.
     pub(super) source_offsets: i64,
@@ -55,7 +55,8 @@ pub(super) struct TopicRanges {
     pub(super) partitions: u32,
     /// The replication factor at the destination.
     pub(super) replicas: u32,
-    /// No takeover fills a tiered copy.
+    /// The destination topic uses tiered storage. truemirror then cannot skip offsets by briefly
+    /// joining the cluster as a broker, and has to fill them.
     pub(super) is_tiered: bool,
     pub(super) parts: Vec<Part>,
     /// The percentage of offsets after the horizon, which a bulk fill cannot cover. It is measured
@@ -69,7 +70,7 @@ pub(super) struct MirrorRanges {
     pub(super) topics: Vec<TopicRanges>,
     /// Set if partitions were omitted because their end offsets could not be read.
     pub(super) unreadable: Option<SurveyError>,
-    /// Topics whose holes are left out, because no sample was read.
+    /// Topics whose holes are not counted, because no sample of their records could be read.
     pub(super) unsampled: Vec<Arc<str>>,
 }
 
@@ -89,8 +90,8 @@ pub(super) struct UncopiedLogs {
     pub(super) unreadable: Option<SurveyError>,
 }
 
-/// Reads the start and end offsets of all partitions of `topics`. The `deleted` topics are mirrored
-/// from scratch.
+/// Reads the start and end offsets of all partitions of `topics`. The `deleted` topics will be
+/// deleted on the destination and mirrored from scratch.
 pub(super) async fn uncopied_logs(
     clusters: &MirrorClusters<'_>,
     topics: &[Arc<str>],
@@ -126,7 +127,7 @@ pub(super) async fn uncopied_logs(
     }
 }
 
-/// Reads the [`uncopied_logs`], and samples of their records.
+/// Finds the ranges without records, from the [`uncopied_logs`] and samples of their records.
 pub(super) async fn read(
     clusters: &MirrorClusters<'_>,
     topics: &[Arc<str>],
@@ -207,7 +208,8 @@ pub(super) async fn read(
     }
 }
 
-/// The prefix or the gap between the end of a copy and the log start of its source.
+/// Returns the range between the end of the destination's log and the source's log start offset. It
+/// is a prefix if the partition is mirrored for the first time, and otherwise a gap.
 fn up_to_log_start(
     clusters: &MirrorClusters<'_>,
     name: &TopicPartition,
@@ -286,7 +288,8 @@ fn partitions(connected: &Connected, topics: &[Arc<str>]) -> Vec<TopicPartition>
     partitions
 }
 
-/// The state of a partition in the state topic. For a FAILED partition, the state of its retry.
+/// Returns the state of a partition in truemirror's state topic. For a FAILED partition, returns
+/// the state in which a retry would resume.
 fn recorded_state(
     clusters: &MirrorClusters<'_>,
     topic: &Arc<str>,
@@ -300,7 +303,7 @@ fn recorded_state(
     })
 }
 
-/// The topics that are worth a sample, the longest first.
+/// Returns the topics that have enough offsets left to be worth sampling, the longest first.
 async fn to_be_sampled(
     source: &Connected,
     mut ranges: BTreeMap<Arc<str>, Vec<(i32, Range<i64>)>>,
@@ -339,7 +342,8 @@ pub(super) fn number(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-/// If the brokers do not show their default, it is taken to be the usual 3.
+/// Returns the replication factor that new destination topics get. If it is not configured and the
+/// brokers do not show their default, the usual 3 is assumed.
 async fn replicas_of_new_topics(clusters: &MirrorClusters<'_>) -> u32 {
     if let Ok(configured) = u32::try_from(clusters.mirror.topics.replication_factor) {
         return configured;

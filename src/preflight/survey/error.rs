@@ -10,6 +10,7 @@ use truemirror_wire::error_code::ErrorCode;
 /// Why something is unknown or was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SurveyError {
+    /// The description of the problem.
     pub found: String,
     pub(crate) remedy: Remedy,
     /// Set for requests about individual topics, so that `check` can report a shared error once.
@@ -73,14 +74,15 @@ pub(crate) struct Remedy {
     pub(crate) text: String,
     /// The principal and cluster, if the text has a command that grants a permission.
     pub(crate) grantee: Option<Grantee>,
-    /// The finding names the remedy, and `text` only points to it.
+    /// True if the message about the problem already names the remedy, so that `text` only points
+    /// to that message.
     pub(crate) is_in_finding: bool,
     /// An alternative for users who cannot obtain the grant in `text`.
     pub(crate) alternative: Option<&'static str>,
 }
 
 impl Remedy {
-    /// The remedy of a row whose finding already names it.
+    /// The remedy for a problem whose message already says what to do.
     pub(crate) fn in_finding() -> Self {
         Self {
             is_in_finding: true,
@@ -93,7 +95,7 @@ impl Remedy {
         Self::with_grant(tools, tools.grant(operations, resources))
     }
 
-    /// A text that has a grant which `tools` has built.
+    /// A remedy whose `text` contains a command, built by `tools`, that grants a permission.
     pub(crate) fn with_grant(tools: &Tools, text: String) -> Self {
         Self {
             text,

@@ -49,7 +49,7 @@ pub struct Connected {
     pub(crate) brokers: Vec<(BrokerId, Connection)>,
     /// The unreachable brokers.
     pub(crate) silent: Vec<(BrokerId, ConnectError)>,
-    /// For printed commands.
+    /// Builds the command lines of Kafka's tools that remedies suggest for this cluster.
     pub(crate) tools: Tools,
     known_batch_limit: KnownBatchLimit,
 }
@@ -63,7 +63,8 @@ impl Deref for Connected {
 }
 
 /// Reads the metadata of all topics and connects to every broker.
-// The attribute `boxed` knows only the lifetimes of references.
+// The future is boxed manually, because the `boxed` attribute handles only the lifetimes of
+// references, not that of `Endpoint`.
 pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, SurveyError>> {
     Box::pin(async move {
         let cluster = Cluster::new(ClusterOptions {
@@ -164,8 +165,9 @@ impl Connected {
         SurveyError::new(chain(error).to_string(), remedy)
     }
 
-    /// True if a creation failed only because a running process has created the topic since it was
-    /// listed. False if truemirror may not describe the topic, or the cluster does not respond.
+    /// True if a creation failed only because a running truemirror process has created the topic
+    /// since the metadata was read. False if truemirror may not describe the topic, or the cluster
+    /// does not respond.
     async fn has_just_created(&self, topic: &str, error: &AdminError) -> bool {
         if error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS) {
             return false;
@@ -216,7 +218,8 @@ pub struct MirrorClusters<'p> {
     pub mirror: &'p Mirror,
     pub source: &'p Connected,
     pub destination: &'p Connected,
-    /// The content of the state topic; empty if the topic does not exist.
+    /// The content of truemirror's internal state topic on the destination; empty if that topic
+    /// does not exist.
     pub states: &'p ReadModel,
     /// The state topic of the source. See [`state::of_source`].
     pub upstream: &'p Upstream,
@@ -242,7 +245,8 @@ impl MirrorClusters<'_> {
         format!("set mirror.topics.exclude = {list}")
     }
 
-    /// Describes what blocks a deletion or truncation, with the command that resolves it.
+    /// Describes what keeps a repair from deleting or truncating a diverged topic, with the command
+    /// that resolves it.
     pub(crate) fn explain(&self, error: &removal::RepairBlocker) -> String {
         error.message(BySide {
             source: &self.source.cluster,

@@ -1,6 +1,7 @@
 //! truemirror overrides some topic configs, such as retention, while it mirrors a topic, and
-//! restores them on a switch. This predicts that restoration from the configs that `run` would
-//! record, so that `check` can validate it in advance.
+//! restores them on a switch, when the clients move to the destination. This predicts that
+//! restoration from the values that `run` would save in its state topic, so that `check` can
+//! validate it in advance.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub(super) struct CopyConfigs<'c> {
     pub(super) source: &'c SourceConfigs,
     pub(super) source_retention: Retention,
     pub(super) copy: Configs,
-    /// The recorded values that a switch or failover restores.
+    /// The values to restore on a switch or failover that the state topic already has.
     pub(super) known: &'c [ConfigChange],
 }
 
@@ -32,7 +33,8 @@ impl CopyConfigs<'_> {
             None => current.own.get(key).cloned(),
         };
 
-        // The copy may keep a lower `max.message.bytes`, and gets all other overrides.
+        // Assume that the destination topic gets all overrides, except that it may keep a lower
+        // `max.message.bytes` than the source.
         let source = capped(self.source.clone(), 0);
         let held = held_configs(&source.effective, &current.effective);
         let mut destination = destination_configs(self.copy, defaults);
@@ -48,7 +50,8 @@ impl CopyConfigs<'_> {
     }
 }
 
-/// The effective configs of a topic that does not exist yet. None counts as a value to restore.
+/// Returns the effective configs of a topic that does not exist yet. They are all marked as
+/// inherited, so that none of them counts as a value to restore.
 pub(super) fn configs_of_new(creation: &Creation, creatable: &Creatable) -> Configs {
     let values = creatable.configs.iter().chain(&creation.configs);
     let entries = values.map(|(key, value)| {

@@ -30,13 +30,14 @@ const PARTITIONS: usize = 8;
 /// more holes in the older ones.
 const SLICES: i64 = 8;
 
-/// The size of one read. It also limits the record of a control batch.
+/// The size of one read. It is also the size limit for decoding the record in a control batch.
 const READ_BYTES: u16 = 16 * 1024;
 
-/// The size of a one-off read. Markers come in bursts, so it must cover many transactions.
+/// The size of the only read of `holes_in`. Transaction markers come in bursts, so it must cover
+/// many transactions to be representative.
 const SINGLE_READ_BYTES: i32 = 256 * 1024;
 
-/// The partitions of one request.
+/// The maximum number of partitions in one Fetch request.
 const PARTITIONS_PER_REQUEST: usize = 256;
 
 /// Room for the reads of all partitions of a request.
@@ -47,7 +48,7 @@ const RESPONSE_BYTES: i32 = 4 << 20;
 pub(super) struct Uncopied {
     pub(super) topic: Arc<str>,
     pub(super) is_compacted: bool,
-    /// By partition, the longest first.
+    /// The offset range of each partition, the longest first.
     pub(super) ranges: Vec<(i32, Range<i64>)>,
 }
 
@@ -60,7 +61,8 @@ struct Slice {
     read_bytes: i32,
 }
 
-/// The samples by topic. A topic is missing if the source rejects every read, or if time runs out.
+/// Samples the `topics`, and returns the counts for each. A topic is missing from the result if the
+/// source rejects every read, or if time runs out.
 pub(super) async fn read(source: &Connected, topics: &[Uncopied]) -> BTreeMap<Arc<str>, Sample> {
     let deadline = Instant::now() + SAMPLING_TIMEOUT;
     let mut samples = BTreeMap::<Arc<str>, Sample>::new();
@@ -153,8 +155,9 @@ async fn read_at(
                 continue;
             };
 
-            // Only the first partition of a response gets a batch that is larger than the read.
-            // Without compaction, large batches leave room for few holes.
+            // A broker returns a batch that exceeds the fetch size only for the first partition of
+            // a response, so an empty slice is fetched again on its own. That is needed only for a
+            // compacted topic: in any other, large batches mean that there are few holes.
             if fetched.batches.is_empty() && slice.is_compacted && request.len() > 1 {
                 requests.insert(0, vec![slice.clone()]);
             } else {
@@ -166,7 +169,7 @@ async fn read_at(
     samples
 }
 
-/// The partitions of the response that have no error.
+/// Fetches the start of each slice, and returns the partitions of the response that have no error.
 async fn fetch(
     source: &Connected,
     broker: BrokerId,
@@ -245,8 +248,8 @@ fn sample_of(slice: &Range<i64>, batches: &[Seen<'_>], aborted: Aborted) -> Samp
                 let missing = offsets.saturating_sub(records);
                 read.add_records(records);
                 read.add_hole(missing);
-                // If the records are spread randomly over the batch, this many of them follow a
-                // hole.
+                // Estimate the number of holes inside the batch. If its records are spread randomly
+                // over its offsets, this many of them follow a hole.
                 let holes = records.saturating_mul(missing).checked_div(offsets);
                 let more = holes.unwrap_or(0).saturating_sub(1);
                 read.holes = read.holes.saturating_add(u64::try_from(more).unwrap_or(0));
@@ -290,11 +293,11 @@ mod tests {
     type Batch = (i64, i32, i32, i16);
 
     #[test]
-    fn holes_in_a_slice_are_extrapolated_from_its_first_batches() {
+    fn offset_holes_in_a_log_slice_are_extrapolated_from_its_first_batches() {
         let open = BatchHeader::TRANSACTIONAL;
         let marker = BatchHeader::TRANSACTIONAL | BatchHeader::CONTROL;
-        // The batches, whether their transaction is aborted, and the missing offsets and holes in
-        // 10,000 offsets.
+        // Each case has the batches, whether their transaction is aborted, and the expected numbers
+        // of missing offsets and of holes in 10,000 offsets.
         let cases: [(&[Batch], bool, (u64, u64)); 7] = [
             (&[], false, (0, 0)),
             (&[(0, 10, 10, 0)], false, (0, 0)),

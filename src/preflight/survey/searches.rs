@@ -1,6 +1,7 @@
-//! Scans the source's unmirrored records for what a restricted destination would reject: offsets
-//! that need a control record to be filled, and batches that are too large. `check` uses this. The
-//! scan has a fixed time limit, however large the topics are.
+//! Scans the source's unmirrored records for two things that a restricted destination would reject.
+//! The first is an offset without a record, which truemirror would reproduce by writing a control
+//! record. The second is a batch that is too large. `check` uses this. The scan has a fixed time
+//! limit, however large the topics are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const PARTITIONS_AT_ONCE: usize = 8;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Search {
-    /// An offset that only a control record can fill.
+    /// An offset without a record, which the destination can reproduce only with a control record.
     Hole,
     BatchAbove {
         bytes: usize,
@@ -33,11 +34,12 @@ pub(crate) enum Search {
 #[derive(Default)]
 pub(crate) struct Results {
     pub(crate) with_hit: BTreeSet<Arc<str>>,
-    /// The topics without a hit that were not read to their end.
+    /// The topics in which nothing was found, but that were not read to their end.
     pub(crate) unfinished: BTreeSet<Arc<str>>,
 }
 
-/// The `deleted` topics will be mirrored from scratch, so they are scanned from their start.
+/// Runs the given search on each topic. The `deleted` topics will be deleted on the destination and
+/// mirrored from scratch, so they are scanned from their start.
 pub(crate) async fn search(
     clusters: &MirrorClusters<'_>,
     searches: &BTreeMap<Arc<str>, Search>,
@@ -89,7 +91,7 @@ pub(crate) async fn search(
     results
 }
 
-/// `None` if the log cannot be read.
+/// Returns whether the log has what `search` looks for; `None` if the log cannot be read.
 async fn search_log(source: &Connected, log: &UncopiedLog, search: Search) -> Option<bool> {
     let topic_id = source.listing.topic_id(&log.name.topic);
     let read = |isolation| {

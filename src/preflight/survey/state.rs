@@ -17,7 +17,8 @@ use truemirror_wire::error_code::ErrorCode;
 
 use super::{Connected, Remedy, SurveyError};
 
-/// Reads the topic. Without its content the caller cannot see paused and stopped topics.
+/// Reads the destination's state topic. Without its content the caller cannot tell for which topics
+/// mirroring is paused or stopped.
 #[boxed]
 pub async fn read(
     state: &config::State,
@@ -36,8 +37,8 @@ pub async fn read(
     ))
 }
 
-/// The state topic of a source. It has no model if the source has no such topic, or if the topic
-/// cannot be read.
+/// Reads the source's state topic. The result has no content if the source has no such topic, or if
+/// the topic cannot be read.
 #[boxed]
 pub async fn of_source(state: &config::State, source: &Connected) -> Upstream {
     let upstream = Upstream::default();
@@ -47,8 +48,8 @@ pub async fn of_source(state: &config::State, source: &Connected) -> Upstream {
     upstream
 }
 
-/// The problems of an existing topic with this many partitions, and its configs. Without the
-/// permission to read configs, they are empty and go unchecked, as in `run`.
+/// Returns the problems of an existing state topic with this many partitions, and its configs. If
+/// truemirror may not read the configs, they are empty and go unchecked, as in `run`.
 pub(crate) async fn errors(
     state: &config::State,
     partitions: usize,
@@ -114,7 +115,8 @@ pub(crate) async fn creation(
     let needed = ["Create", "Write", "Read", "Describe", "DescribeConfigs"];
     let found = chain(&error).to_string();
     let (found, remedy) = match error.code() {
-        // Brokers leave out topics without Describe.
+        // The topic was missing from the metadata, because brokers leave out the topics that a
+        // client may not describe.
         Some(ErrorCode::TOPIC_ALREADY_EXISTS) => (
             format!("{name} exists, but truemirror does not have Describe on it"),
             grant(needed.get(1..).unwrap_or_default()),

@@ -1,6 +1,9 @@
 //! Works out what `run` would do with each topic of a mirror: create it, keep it, skip it or reject
 //! it. It reads the configs on both clusters and applies the decisions of `domain::topics`.
 //! Creations are only validated. `check` and `plan` report the result.
+//!
+//! A topic's *copy* is the topic on the destination. A *pair* is two mirrors in opposite
+//! directions, of which only one replicates a given topic at a time.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -52,13 +55,15 @@ pub(crate) struct Topic {
     /// Partitions at the source.
     pub partitions: i32,
     pub plan: TopicPlan,
-    /// A switch has left its write fence at the destination. `run` takes it over.
+    /// An earlier switch away from the destination has left ACLs there that deny writes to the
+    /// topic. `run` takes over the management of these ACLs.
     pub(crate) has_write_fence: bool,
     /// The configs of tiered storage that `run` sets on the copy.
     pub(crate) tiering: Values,
-    /// The values that the new copy gives up, because the destination rejects them.
+    /// What the new copy gives up because the destination rejects it, such as a replica or a
+    /// config.
     pub(crate) concessions: Vec<Concession>,
-    /// The config changes of a switch, if the topic is mirrored.
+    /// The config changes that a switch would make to the copy. Set only if the topic is mirrored.
     pub(crate) restoration: Option<Restoration>,
 }
 
@@ -77,10 +82,11 @@ pub(crate) enum TopicPlan {
         partitions: i32,
         source: SourceConfigs,
         destination: SourceConfigs,
-        /// The recorded values that a switch or failover restores, if configs are overridden.
+        /// The values that a switch or failover restores, as saved in the state topic when the
+        /// configs were overridden.
         known: Vec<ConfigChange>,
     },
-    /// An operator has paused or stopped the topic: `run` leaves it alone.
+    /// An operator has paused or stopped mirroring of the topic, so `run` leaves it alone.
     Leave(DesiredState),
     /// This mirror of a pair is not replicating the topic at present, for this reason.
     StandsBy(String),
@@ -97,8 +103,9 @@ pub(crate) enum TopicPlan {
 /// What keeps a mirror from starting to mirror a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TakenBy {
-    /// The mirror has copies under another prefix.
+    /// The mirror has already created copies with a different `mirror.topics.prefix`.
     OtherPrefix,
+    /// Another mirror replicates the topic, or has made it writable for clients.
     OtherMirror(TopicBlocker),
 }
 
@@ -125,7 +132,8 @@ impl Topic {
         }
     }
 
-    /// The configs that the sync would change on an existing copy, apart from its overrides.
+    /// Returns the changes that the config sync would make to an existing copy, apart from the
+    /// configs that are overridden while the topic is mirrored.
     pub(crate) fn config_changes(&self, is_excluded: &dyn Fn(&str) -> bool) -> Vec<ConfigChange> {
         let TopicPlan::Keep {
             source,
@@ -166,7 +174,9 @@ pub(crate) fn to_be_copied(topics: &MirrorTopics) -> Vec<Arc<str>> {
     copied.map(|(name, _)| Arc::clone(name)).collect()
 }
 
-/// Plans every topic that the mirror selects.
+/// Plans every topic that the mirror selects. `taken` maps each topic that an earlier mirror of the
+/// same configuration would start to the name of that mirror, and this mirror's topics are added to
+/// it.
 pub(crate) async fn plan_topics(
     clusters: &MirrorClusters<'_>,
     pairing: Option<&Pairing>,
@@ -229,7 +239,8 @@ pub(crate) async fn plan_topics(
         .model()
         .zip(clusters.destination.listing.cluster_id.as_ref());
 
-    // `plan::kept_copies` has the rows about these topics.
+    // Skip the topics that were recreated on the source or are no longer mirrored.
+    // `plan::kept_copies` has the rows about them.
     requested.retain(|name, _| {
         !recreated.contains(name) && (reselected.contains(name) || !left_by_pair.contains_key(name))
     });
@@ -243,7 +254,8 @@ pub(crate) async fn plan_topics(
             on_divergence: Some(clusters.mirror.policy.on_divergence),
             ..clusters.states.topic_claims(&mirror, &name)
         };
-        // An earlier mirror of this run would record a new topic first.
+        // If an earlier mirror of the same configuration also selects this new topic, `run` would
+        // assign the topic to that mirror first.
         if let (None, Some(earlier)) = (&known, taken.get(&name)) {
             claims
                 .others
@@ -415,7 +427,8 @@ async fn configs_of_both(
     (source.collect(), destination)
 }
 
-/// The pair of the mirror, with all facts for its plan.
+/// If the mirror is part of a pair, loads all that is needed to decide which of the two mirrors
+/// replicates each topic.
 pub(crate) async fn pairing(clusters: &MirrorClusters<'_>) -> Option<Pairing> {
     let clients = BySide {
         source: &clusters.source.cluster,
@@ -593,7 +606,8 @@ async fn create(
 fn creation_remedy(error: &AdminError, clusters: &MirrorClusters<'_>, topic: &Arc<str>) -> Remedy {
     let destination = clusters.destination;
     match error.code() {
-        // A topic that exists, but was not listed, is hidden from us.
+        // A topic that exists but was missing from the metadata is one that truemirror may not
+        // describe.
         Some(
             ErrorCode::TOPIC_ALREADY_EXISTS
             | ErrorCode::TOPIC_AUTHORIZATION_FAILED

@@ -1,6 +1,6 @@
 //! Produces the readiness report (the *verdict*) of each mirror when no truemirror process is
-//! available to ask. It connects to the clusters directly, reads their state topics, and runs the
-//! rules of `readiness`.
+//! available to ask. It connects to the clusters directly, reads truemirror's internal state topic
+//! on each, and runs the rules of `readiness`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,19 +19,21 @@ use truemirror_kafka::admin::permissions::Visibility;
 
 use super::situation::TopicNames;
 
-/// "Source" and "destination" are those of the inspected mirror.
+/// "Source" and "destination" are those of the inspected mirror. A *copy* is a partition on the
+/// destination.
 pub(crate) struct Details {
-    /// Whether truemirror may describe topics that the source has not listed.
+    /// For topic names that are missing from the source's metadata: whether truemirror may describe
+    /// them.
     pub(crate) visibility: Readings<Arc<str>, Visibility>,
     /// The selected group names that truemirror may not describe on the source.
     pub(crate) hidden_groups: Seen<Vec<Scope>>,
-    /// The topics that look deleted on the source, but whose state may have changed since the
-    /// snapshot.
+    /// The topics that look deleted on the source, but whose mirroring may have stopped or started
+    /// since the check took its snapshot of truemirror's state topic.
     pub(crate) outdated_topics: TopicNames,
     pub(crate) groups: BySide<Groups>,
-    /// The logs on the destination.
+    /// The log start offset and high watermark of each partition on the destination.
     pub(crate) copies: Readings<TopicPartition, RangeInclusive<i64>>,
-    /// The logs on the source.
+    /// The offsets of each partition on the source.
     pub(crate) originals: Readings<TopicPartition, SourceOffsets>,
     pub(crate) configs: BySide<Readings<TopicConfig, i64>>,
     pub(crate) authorizers: BySide<Seen<Settings>>,
@@ -40,12 +42,13 @@ pub(crate) struct Details {
     /// Whether the destination's first record beyond the source's end offset was written by a
     /// client.
     pub(crate) foreign_writes: Readings<TopicPartition, bool>,
-    /// Whether all records that a copy lacks at its start are older than the source's
-    /// `retention.ms`.
+    /// For a copy that starts at a higher offset than its source: whether all records that it is
+    /// missing are older than the source's `retention.ms`.
     pub(crate) expired_starts: Readings<TopicPartition, bool>,
     /// By topic: the number of offsets that may hold a record that exists only on this cluster.
     pub(crate) own_records: BySide<Readings<Arc<str>, u64>>,
-    /// The loss of a partition without an entry is unknown.
+    /// The records of each partition that a failover would lose. For a partition without an entry,
+    /// that is unknown.
     pub(crate) uncopied: BTreeMap<TopicPartition, Uncopied>,
 }
 
@@ -84,7 +87,9 @@ const fn not_asked<K: Ord, V>() -> BySide<Readings<K, V>> {
     }
 }
 
-/// The content of a rescue topic.
+/// The content of a rescue topic, which holds the records that a repair removed from a diverged
+/// standby. `truemirror replay` sends them to the active cluster, and tracks its progress in a
+/// journal topic.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RescuedRecords {
     pub(crate) count: i64,
@@ -94,10 +99,11 @@ pub(crate) struct RescuedRecords {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplayState {
     Complete,
-    /// No readable replay journal records a completed replay.
+    /// No journal that could be read shows a completed replay.
     Open,
-    /// A replay has recorded its progress in a journal that no longer exists.
+    /// A replay was started, but the journal with its progress no longer exists.
     ProgressLost,
-    /// The active cluster already has most of a sample of the records.
+    /// The active cluster already has most of a sample of the records, so an application has
+    /// probably produced them again.
     ProducedAgain,
 }

@@ -1,7 +1,8 @@
-//! `MirrorFacts` is the input of every readiness rule: what was read from both clusters and their
-//! state topics, seen from one mirror. A pair has two mirrors in opposite directions, so the same
-//! facts can be viewed from this site's mirror or, reversed, from the other site's. This file has
-//! only accessors; the findings come from `rules`.
+//! `MirrorFacts` is the input of every readiness rule: what was read from both clusters and from
+//! truemirror's internal state topic on each, seen from one mirror. A *pair* has two mirrors in
+//! opposite directions, each running at the site of its destination. The same facts can therefore
+//! be viewed from this site's mirror or, reversed, from the other site's. This file has only
+//! accessors; the findings come from `rules`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -35,8 +36,8 @@ static UNMEASURED: Measured = Measured {
 
 static NO_DETAILS: Details = Details::NOT_ASKED;
 
-/// One mirror of either site during an inspection. "Source" and "destination" are relative to this
-/// mirror, so they are swapped for the opposite mirror of a pair.
+/// One mirror of either site during a readiness check. "Source" and "destination" are relative to
+/// this mirror, so they are swapped for the opposite mirror of a pair.
 #[derive(Clone, Copy)]
 pub(crate) struct MirrorFacts<'v> {
     pub(crate) situation: &'v Situation,
@@ -45,14 +46,16 @@ pub(crate) struct MirrorFacts<'v> {
     pub(crate) mirror: &'v Arc<str>,
     /// False for the mirror at the other site of a pair.
     pub(crate) is_local: bool,
-    /// The state topic of the destination, which has the records of this mirror.
+    /// The state topic of the destination, which stores the state of this mirror.
     pub(crate) states: &'v ReadModel,
-    /// The state topic of the source, which has the records of the opposite mirror.
+    /// The state topic of the source, which stores the state of the opposite mirror.
     pub(crate) pair_states: Option<&'v ReadModel>,
+    /// For a pair: both state topics, and how the opposite mirror relates to this one.
     pub(crate) pairing: Option<PairRecords<'v>>,
     /// For a pair: the direction of each topic, and what this mirror does with it.
     pub(crate) plan: Option<&'v Plan>,
-    /// Empty for the mirror at the other site, whose processes are not asked.
+    /// What the running processes have measured. Empty for the mirror at the other site, whose
+    /// processes are not asked.
     pub(crate) measured: &'v Measured,
     pub(crate) source: &'v ClusterFacts,
     pub(crate) destination: &'v ClusterFacts,
@@ -65,7 +68,7 @@ pub(crate) struct MirrorFacts<'v> {
 }
 
 impl<'v> MirrorFacts<'v> {
-    /// The mirror of this site, before any details are read.
+    /// Returns the view of this site's mirror, before any details are read.
     pub(crate) fn local(situation: &'v Situation) -> Self {
         let pair = situation.pair.as_ref();
         let records = |Pair { local, .. }: &'v Pair| {
@@ -96,7 +99,7 @@ impl<'v> MirrorFacts<'v> {
         }
     }
 
-    /// The mirror at the other site of a pair.
+    /// Returns the view of the other site's mirror; `None` without a pair.
     pub(crate) fn remote(situation: &'v Situation) -> Option<Self> {
         let Pair {
             remote,
@@ -121,8 +124,8 @@ impl<'v> MirrorFacts<'v> {
         Self { details, ..self }
     }
 
-    /// A `mirror` in the opposite direction, with the state topic of this source. It has no
-    /// details.
+    /// Returns the view of a `mirror` in the opposite direction, whose state is in `states`, the
+    /// state topic on this mirror's source. The view has no details.
     pub(crate) fn reversed(self, mirror: &'v Arc<str>, states: &'v ReadModel) -> Self {
         Self {
             mirror,
@@ -150,13 +153,14 @@ impl<'v> MirrorFacts<'v> {
     }
 
     /// True if a switch would use this mirror, and false if the mirror is idle. In a pair, the
-    /// verdict on the leading mirror carries the findings that concern both.
+    /// findings that concern both mirrors go into the report of the one for which this is true.
     pub(crate) fn leads(&self) -> bool {
         let has_topics = !self.active_at_source.is_empty() || !self.conflicts.is_empty();
         has_topics || (self.active_at_destination.is_empty() && self.is_local)
     }
 
-    /// The topics that this mirror or its pair has recorded as finished.
+    /// The topics whose mirroring `truemirror finish` has ended, according to the state of this
+    /// mirror or of the opposite one.
     pub(crate) fn finished(&self) -> Finished {
         let own = self.states.finished(self.mirror);
         let follows_pair = self.is_local || self.plan.is_some_and(|plan| plan.link == Link::Mutual);
@@ -170,7 +174,8 @@ impl<'v> MirrorFacts<'v> {
         finished
     }
 
-    /// The deleted and deselected topics of both sites, each with the cluster that was active.
+    /// The topics that either mirror no longer replicates because they were deleted or deselected,
+    /// each with the cluster that was active for it.
     pub(crate) fn kept_topics(&self) -> BTreeMap<Arc<str>, Side> {
         let own = self.states.hidden_topics(self.mirror).into_iter();
         let mut topics: BTreeMap<_, _> = own.map(|topic| (topic, Side::Source)).collect();
@@ -192,7 +197,8 @@ impl<'v> MirrorFacts<'v> {
         }
     }
 
-    /// Asks both state topics what earlier mirrors did.
+    /// Calls `ask` with a view of both state topics that tells how far a topic was mirrored
+    /// earlier, in either direction.
     pub(crate) fn ask_earlier<T>(&self, ask: impl FnOnce(&Earlier<'_>) -> T) -> T {
         let destination_id = self.destination.cluster_id.clone();
         ask(&Earlier {
@@ -213,7 +219,8 @@ impl<'v> MirrorFacts<'v> {
         BySide::from_fn(|side| self.cluster(side).name())
     }
 
-    /// The ids of a topic in the listings; zero where a cluster does not list it.
+    /// The id of a topic on each cluster; zero where the cluster's metadata does not have the
+    /// topic.
     pub(crate) fn topic_ids(&self, topic: &str) -> BySide<TopicId> {
         BySide {
             source: self.source.topic_id(topic).unwrap_or_default(),
@@ -230,7 +237,7 @@ impl<'v> MirrorFacts<'v> {
         }
     }
 
-    /// The ACLs that this mirror or its pair has recorded.
+    /// The ACLs that this mirror or the opposite one has synced, according to the state topics.
     pub(crate) fn copied_acls(&self) -> BTreeSet<AclRule> {
         let mut copied = self.states.copied_acls(self.mirror);
         if let Some((pairing, states)) = self.pairing.zip(self.pair_states) {
@@ -239,13 +246,14 @@ impl<'v> MirrorFacts<'v> {
         copied
     }
 
+    /// Returns the opposite mirror's state record of a topic.
     pub(crate) fn pair_record(&self, name: &Arc<str>) -> Option<TopicValue> {
         self.pair_states?.topic(&self.pairing?.names.pair, name)
     }
 
-    /// False while a topic is mirrored for the first time, when its own retention has never
-    /// applied. The log start offset of such a copy cannot be above the source's unless it is
-    /// FAILED.
+    /// True if the destination topic may have been in use by clients, and so have deleted records
+    /// under its own retention settings. False while the topic is mirrored for the first time. Its
+    /// log start offset then cannot be above the source's, unless the partition is FAILED.
     pub(crate) fn may_have_been_writable(&self, topic: &Arc<str>) -> bool {
         let history = self
             .states
@@ -266,7 +274,7 @@ impl<'v> MirrorFacts<'v> {
         !self.setup.mirror.topics.filter.prefix.is_empty()
     }
 
-    /// The offset at which `mirror.topics.start` began a copy, or 0.
+    /// The offset at which mirroring of the partition began because of `mirror.topics.start`, or 0.
     pub(crate) fn configured_start(&self, name: &TopicPartition) -> i64 {
         self.states.first_offset(name, self.topic_ids(&name.topic))
     }
@@ -299,8 +307,8 @@ impl<'v> MirrorFacts<'v> {
             .collect()
     }
 
-    /// The listed partitions of a topic. An unreachable cluster has its own finding, so it counts
-    /// as not asked.
+    /// The partitions of a topic in a cluster's metadata. For an unreachable cluster this returns
+    /// `Unread::NotAsked`, so that no rule repeats the finding that reports the outage.
     pub(crate) fn partitions(
         &self,
         side: Side,

@@ -1,5 +1,6 @@
 //! The basic facts with which every readiness check begins: the configuration, the topic metadata
-//! and state topic of both clusters, and the active cluster of each topic.
+//! and truemirror's internal state topic of both clusters, and the cluster that each topic's
+//! clients use (its *active* cluster).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,8 +25,8 @@ pub(crate) struct Setup {
     /// The Kafka group of truemirror's processes.
     pub(crate) group: Arc<str>,
     pub(crate) state_topic: String,
-    /// Whether both sites deny writes to their standby; `None` if the other site has a separate
-    /// configuration file.
+    /// Whether both sites deny writes to their cluster while it is the standby; `None` if the other
+    /// site has a separate configuration file.
     pub(crate) fences_standby: Option<bool>,
 }
 
@@ -44,13 +45,14 @@ impl Setup {
 /// The facts about a mirror that only its running process has.
 #[derive(Debug, Default)]
 pub struct Measured {
-    /// What the processes that replicate the partitions report. Without it, a potential loss has no
-    /// duration.
+    /// What the processes that replicate the partitions report. Without it, the potential data loss
+    /// can be given in records, but not in seconds.
     pub observations: Observations,
-    /// `None` unless the process coordinates the mirror.
+    /// What the periodic sync jobs have last read. `None` unless this is the process that
+    /// coordinates the mirror, and so runs these jobs.
     pub jobs: Option<JobReads>,
-    /// This is the coordinator's periodic search for new differences, so all groups that may differ
-    /// are read.
+    /// True for the periodic check with which the coordinating process looks for new differences
+    /// between the clusters. It reads all consumer groups that may differ.
     pub is_periodic_check: bool,
     /// The caller has just found that the ACL sync cannot work, even if no job has reported it.
     pub has_failed_acl_sync: bool,
@@ -60,7 +62,8 @@ pub struct Measured {
 pub(crate) struct Situation {
     pub(crate) setup: Arc<Setup>,
     pub(crate) depth: Depth,
-    /// False for a command that reads the clusters itself.
+    /// True inside a running truemirror process, and false for a command that reads the clusters
+    /// itself.
     pub(crate) is_in_process: bool,
     pub(crate) mirror: Arc<str>,
     pub(crate) clusters: BySide<ClusterFacts>,
@@ -77,11 +80,13 @@ pub(crate) struct Situation {
     pub(crate) conflicts: TopicNames,
 }
 
-/// Both mirrors of a pair, planned from the same listings.
+/// Two mirrors in opposite directions, one at each site. The plans of both are derived from the
+/// same topic metadata.
 pub(crate) struct Pair {
     pub(crate) local: PairedMirror,
     pub(crate) remote: PairedMirror,
-    /// The state topic of the other site; empty if its records do not count.
+    /// The state topic of the other site; empty if it has no state of the opposite mirror that
+    /// applies here.
     pub(crate) remote_states: ReadModel,
 }
 

@@ -39,14 +39,16 @@ use self::unmatched::Overlap;
 /// Partitions that are read at the same time. Each holds a response of at most 1 MiB.
 pub const READ_AT_ONCE: usize = 8;
 
-/// If a partition was caught up this recently, the process that mirrors it has verified the
-/// source's current leader.
+/// If a partition was caught up this recently, the process that mirrors it has checked the copy
+/// against the source's current leader. The copy is then trusted even if the logs cannot be
+/// compared.
 const FRESH_OBSERVATION: Duration = Duration::from_secs(5);
 
 /// How much a measurement reads. Both levels give valid bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
-    /// Counts offsets, and reads only a few records of the copies that no leader epoch confirms.
+    /// Estimates the loss from offsets. It reads a few records only where leader epochs cannot
+    /// prove that the source still has all records of the copy.
     Estimate,
     /// Reads the missing records, and compares the last record of each partition.
     Count,
@@ -56,14 +58,15 @@ pub enum Effort {
 #[derive(Debug)]
 pub struct LossMeter<'m> {
     pub mirror: &'m Arc<str>,
-    /// The state topic of the destination.
+    /// truemirror's internal state topic on the destination.
     pub states: &'m ReadModel,
-    /// The state topic of the source.
+    /// The state topic on the source, if a mirror runs in the opposite direction.
     pub pair_states: Option<&'m ReadModel>,
     pub clusters: BySide<&'m Cluster>,
     pub destination_listing: &'m Metadata,
     /// A process of the mirror is running, and would notice records from other writers in a copy.
     pub has_process: bool,
+    /// What the processes that mirror the partitions report about them.
     pub observations: &'m Observations,
     pub effort: Effort,
     pub response_timeout: Duration,
@@ -84,7 +87,8 @@ struct LogPair {
 }
 
 impl LossMeter<'_> {
-    /// Leaves out a partition with an unknown end at either cluster.
+    /// Returns the potential loss of each partition. A partition whose end offset is unknown on
+    /// either cluster is left out.
     #[truemirror_host::boxed]
     pub async fn measure(
         &self,
@@ -99,7 +103,8 @@ impl LossMeter<'_> {
             .map(async |pair| (self.count_after_copy(&pair, deadline).await, pair));
         let mut counted: Vec<_> = counts.buffer_unordered(READ_AT_ONCE).collect().await;
 
-        // There may not be time for all comparisons, so MIRRORING partitions come last.
+        // There may not be time for all comparisons. MIRRORING partitions are the least likely to
+        // differ, so they come last.
         counted.sort_by_key(|(_, pair)| pair.state.state == PartitionState::Mirroring);
         let comparisons = stream::iter(counted).map(async |(mut uncopied, pair)| {
             let is_confirmed = confirmed.contains(&pair.partition);
@@ -149,8 +154,9 @@ impl LossMeter<'_> {
         pairs
     }
 
-    /// The copies whose records the source still has in full, judging by the leader epoch of their
-    /// last record. This takes one request per broker, and none if there was no leader election.
+    /// Returns the partitions for which the source still has all records of the copy. That is so if
+    /// the leader epoch of the last mirrored record ends, on the source, at or after the end of the
+    /// copy. This takes one request per broker, and none if there was no leader election.
     async fn confirm_by_epochs(&self, pairs: &[LogPair]) -> BTreeSet<TopicPartition> {
         let mut confirmed = BTreeSet::new();
         if !self.has_process {
@@ -220,8 +226,9 @@ impl LossMeter<'_> {
         uncopied
     }
 
-    /// Raises the upper bound to cover the offsets at which a pipelined append may have been
-    /// misplaced. Both ranges extend back from the end of the copy, so they are not added.
+    /// Raises the upper bound to cover the last offsets of the copy, if a leader election may have
+    /// put a pipelined append at the wrong offset there. These offsets and the `unmatched` ones
+    /// both extend back from the end of the copy, so the larger count applies, not the sum.
     fn with_unconfirmed(&self, pair: &LogPair, unmatched: Count) -> Count {
         let seen = self.observations.get(&pair.partition);
         let Some(offsets) = seen.and_then(|seen| seen.unconfirmed) else {
@@ -235,7 +242,8 @@ impl LossMeter<'_> {
         }
     }
 
-    /// The records of the source below the end of the copy that the copy does not have.
+    /// Counts the source's records that lie below the end of the copy, but that the copy does not
+    /// have.
     async fn count_unmatched(
         &self,
         pair: &LogPair,
@@ -276,7 +284,8 @@ impl LossMeter<'_> {
         }
     }
 
-    /// `None` if the logs cannot be read before the `deadline`.
+    /// Counts the unmatched records by reading both logs; `None` if they cannot be read before the
+    /// `deadline`.
     async fn compare(&self, pair: &LogPair, overlap: &Overlap, deadline: Instant) -> Option<Count> {
         if Instant::now() >= deadline {
             return None;
@@ -316,8 +325,8 @@ impl LossMeter<'_> {
             .ok()
     }
 
-    /// The end offset up to which records were mirrored in the latest mirroring period (*turn*), in
-    /// either direction.
+    /// Returns the offset up to which the partition was mirrored in the latest period of mirroring
+    /// (a *turn*), in either direction, according to the state topics.
     fn recorded_end(&self, pair: &LogPair) -> i64 {
         let destination_id = self.clusters.destination.cluster_id();
         let earlier = Earlier {

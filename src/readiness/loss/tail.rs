@@ -35,8 +35,9 @@ pub struct CountedTail {
 }
 
 impl TailRead {
-    /// Counts until the `deadline`. If that is not enough, the records so far are the lower bound,
-    /// the offsets are the upper bound, and the open transactions are unknown.
+    /// Counts the records until the `deadline`. If the count is incomplete by then, the records
+    /// read so far are the lower bound, the number of offsets is the upper bound, and the open
+    /// transactions are unknown.
     pub async fn count(&self, deadline: Instant) -> CountedTail {
         let mut tail = Tail::new(self.last_stable);
         let reading = timeout_at(deadline, self.read(&mut tail)).await;
@@ -62,7 +63,8 @@ impl TailRead {
         }
     }
 
-    /// Returns the offset at which the count ends; `None` if a part is unread.
+    /// Feeds the batches of the range into `tail`. Returns the offset at which the count ends;
+    /// `None` if a part of the range was not read.
     async fn read(&self, tail: &mut Tail) -> Option<i64> {
         let Range { start, end } = self.range;
         let read_end = end.min(start.saturating_add(COUNTED_OFFSETS));

@@ -17,11 +17,11 @@ use truemirror_verify::zip::ZipReader;
 /// At most this many offsets are compared. Earlier records are estimated from their offsets.
 const COMPARED_OFFSETS: i64 = 100_000;
 
-/// The offsets that an estimate compares between two turns.
+/// How many offsets an estimate compares while the topic is not being mirrored in either direction.
 const ESTIMATED_OFFSETS: i64 = 1_000;
 
-/// The search for the last record tries these window sizes at the end of the logs until it finds
-/// one, because a log can end with markers and aborted records.
+/// The search for the last record reads this many offsets at the end of the logs, and tries the
+/// next size if it finds no record. A log can end with transaction markers and aborted records.
 const WINDOWS: [i64; 3] = [4, 1_000, COMPARED_OFFSETS];
 
 /// Both logs of a partition, up to an offset that both have reached.
@@ -30,12 +30,13 @@ pub(super) struct Overlap {
     pub(super) logs: BySide<Log>,
     pub(super) starts: BySide<i64>,
     pub(super) end_offset: i64,
-    /// The source still has the leader epoch of the copied records.
+    /// The source's leader epochs prove that it still has all records that were mirrored.
     pub(super) is_confirmed: bool,
 }
 
 impl Overlap {
-    /// The upper bound if both logs are only known to agree below `agreed_end`.
+    /// Returns the upper bound for the case that both logs are only known to agree below
+    /// `agreed_end`.
     pub(super) fn offsets_after(&self, agreed_end: i64) -> Count {
         let offsets = self
             .end_offset
@@ -43,8 +44,9 @@ impl Overlap {
         Count::up_to(offsets.max(0))
     }
 
-    /// An upper bound from a few records: those just before each of the `candidates` for the offset
-    /// up to which both logs agree.
+    /// Estimates an upper bound from a few records. The `candidates` are offsets up to which both
+    /// logs may agree, highest first. The first one whose preceding record is equal in both logs is
+    /// taken, and all offsets after it count as possibly missing.
     pub(super) async fn estimate_unmatched(
         &self,
         state: PartitionState,
@@ -66,9 +68,10 @@ impl Overlap {
         Ok(self.offsets_after(0))
     }
 
-    /// An upper bound while no turn is in progress, from the last offsets before `recorded_end`.
-    /// One equal record is not enough then: a log that has lost a transaction's marker is missing
-    /// its records, even if equal ones follow.
+    /// Estimates an upper bound while no turn is in progress. It compares the last offsets before
+    /// `recorded_end`, where the latest turn ended. One equal record is not enough then: a log that
+    /// has lost a transaction's marker is missing that transaction's records, even if equal ones
+    /// follow.
     pub(super) async fn estimate_between_turns(
         &self,
         state: PartitionState,
@@ -83,8 +86,9 @@ impl Overlap {
         Ok([before_end, self.offsets_after(end)].into_iter().sum())
     }
 
-    /// Skips the full comparison if the last record is equal, which for this copy implies that all
-    /// earlier ones are.
+    /// Counts the missing records, but skips the full comparison if the last record is equal. This
+    /// is for use during a turn: only the mirror writes to the copy then, so an equal last record
+    /// implies that all earlier ones are equal.
     pub(super) async fn count_unless_equal_at_end(
         &self,
         state: PartitionState,
@@ -100,7 +104,7 @@ impl Overlap {
             .await
     }
 
-    /// The count below `end`, from a comparison of the last `offsets` offsets.
+    /// Counts the missing records below `end`, by comparing the last `offsets` offsets before it.
     async fn count_before(
         &self,
         end: i64,
@@ -113,8 +117,8 @@ impl Overlap {
         Ok(matches.count(earlier_offsets, state))
     }
 
-    /// `None` if the copy is missing the source's last record before `end`. Otherwise, the
-    /// tombstones near that record that only the source has.
+    /// Checks whether the copy has the source's last record before `end`, and returns `None` if
+    /// not. Otherwise, counts the tombstones near that record that only the source has.
     async fn tombstones_near_equal_record(&self, end: i64) -> Result<Option<Count>, Unread> {
         let common_start = self.starts.source.max(self.starts.destination);
         let mut matches = Matches::default();
@@ -148,7 +152,8 @@ impl Overlap {
             match pair.records() {
                 // A record that only the copy has is not a loss.
                 (None, _) => {}
-                // Each side removes old tombstones at its own time.
+                // The log cleaner of each cluster removes old tombstones at its own time, so a
+                // missing tombstone is not necessarily a loss.
                 (Some(record), None) if record.value.is_none() => {
                     if !self.is_confirmed {
                         matches.tombstones = matches.tombstones.saturating_add(1);
@@ -171,7 +176,8 @@ struct Matches {
     unmatched: i64,
     /// The tombstones that only the source has. The copy may have removed them, or never had them.
     tombstones: i64,
-    /// Both are `None` if the source has no record in the range.
+    /// Whether the copy has the source's first and last record in the range. Both are `None` if the
+    /// source has no record there.
     first_is_equal: Option<bool>,
     last_is_equal: Option<bool>,
 }
@@ -185,7 +191,8 @@ impl Matches {
         self.last_is_equal = Some(is_equal);
     }
 
-    /// The count for the whole log, which has `earlier_offsets` before the compared range.
+    /// Returns the bounds for the whole log, which has `earlier_offsets` uncompared offsets before
+    /// the compared range.
     fn count(&self, earlier_offsets: i64, state: PartitionState) -> Count {
         let earlier_are_equal =
             self.first_is_equal == Some(true) && state != PartitionState::Failed;
@@ -207,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_tombstone_counts_only_in_the_upper_bound() {
+    fn a_missing_tombstone_counts_only_in_the_upper_bound_of_the_loss() {
         let mut matches = Matches {
             tombstones: 2,
             ..Matches::default()
@@ -220,8 +227,8 @@ mod tests {
     fn uncompared_offsets_count_as_possible_loss_unless_an_equal_record_follows() {
         use PartitionState::{Failed, Mirroring};
 
-        // Which records are equal, the earlier offsets and the state, followed by the expected
-        // bounds.
+        // Each case says which records are equal, and has the number of earlier offsets, the
+        // partition's state and the expected bounds.
         let cases: [(&[bool], _, _, _); 6] = [
             (&[true, false, false], 50, Mirroring, (2, 2)),
             (&[false, false], 50, Mirroring, (2, 52)),

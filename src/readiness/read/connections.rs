@@ -1,5 +1,6 @@
-//! The cluster clients and live state topics from which a readiness check reads its facts. The
-//! rules have no access to them, which keeps the rules pure.
+//! The cluster clients from which a readiness check reads its facts, and the live views of
+//! truemirror's internal state topic on each cluster. The rules have no access to them, which keeps
+//! the rules pure.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +12,14 @@ use truemirror_kafka::cluster::Cluster;
 
 pub(crate) type Readers<'c> = BySide<ClusterReader<'c>>;
 
-/// The sides are those of this site's mirror.
+/// "Source" and "destination" are those of the mirror that runs at this site.
 pub(crate) struct Connections {
     pub(crate) names: BySide<String>,
     pub(crate) clusters: BySide<Cluster>,
     /// The state topic of the destination.
     pub(crate) states: ReadModel,
-    /// The same state topic, if a process follows it.
+    /// The handle with which a running process consumes that same topic; `None` for a standalone
+    /// command.
     pub(crate) process_states: Option<Handle>,
     /// The state topic of the source.
     pub(crate) upstream: Upstream,
@@ -32,7 +34,8 @@ impl Connections {
         })
     }
 
-    /// The state topic of the source is empty unless it has records of a pair.
+    /// Returns the live views of both state topics. That of the source is empty unless it has the
+    /// state of the mirror in the opposite direction.
     pub(crate) fn state_topics(&self) -> BySide<ReadModel> {
         let of_pair = self
             .pairing

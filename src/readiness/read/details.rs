@@ -44,16 +44,17 @@ use crate::rules::standby_start::missing_first_offsets;
 use crate::rules::topics::{TopicSurvey, survey_topics};
 use crate::rules::wanted::{wanted_configs, wanted_deletions, wanted_rescue_topics};
 
-/// The most time that one report spends on reading records. The status page polls every few
-/// seconds.
+/// The most time that one report spends on reading records. It is short because the status page
+/// polls every few seconds.
 const READING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads the details for one mirror of either site. "Source" and "destination" are that mirror's.
 pub(crate) struct DetailReader<'r> {
-    /// The facts before any details.
+    /// The basic facts, without any details.
     facts: MirrorFacts<'r>,
     readers: Readers<'r>,
-    /// Unlike the snapshots in `facts`, these have the newest records.
+    /// The live views of truemirror's state topic on both clusters. Unlike the snapshots in
+    /// `facts`, they have the newest state.
     live_states: BySide<ReadModel>,
     pairing: Option<&'r Pairing>,
 }
@@ -190,7 +191,8 @@ impl<'r> DetailReader<'r> {
         }
     }
 
-    /// Those of `topics` whose mirroring may have stopped or started since the snapshot.
+    /// Returns those of `topics` whose mirroring may have stopped or started since the snapshot of
+    /// the state topic was taken.
     async fn outdated_among(&self, topics: BTreeSet<&Arc<str>>) -> TopicNames {
         let has_newest_records = match self.pairing {
             Some(pairing) if !self.facts.is_local && !topics.is_empty() => {
@@ -267,13 +269,16 @@ impl<'r> DetailReader<'r> {
         .map(|configs| configs.map(|configs| effective(&configs)).into())
     }
 
-    /// The reads that depend on the offsets of the logs. A healthy mirror needs none of them.
+    /// Reads the individual records that explain why the offsets of two logs differ, and the rescue
+    /// topics, which hold the records that a repair has removed. A healthy mirror needs none of
+    /// these reads.
     #[truemirror_host::boxed]
     async fn read_records(&self, survey: &TopicSurvey, details: &mut Details) {
         let Self { facts, readers, .. } = self;
         let of_logs = log_differences(&facts.with(details), &survey.moving);
 
-        // If a topic has just been stopped, its clients are expected to write to the destination.
+        // If mirroring of a topic has stopped since the snapshot, its clients are expected to write
+        // to the destination.
         let mut unexplained = unexplained_records(facts, &of_logs);
         unexplained.retain(|(name, _)| !self.has_changed(&name.topic));
         details.foreign_writes = read_writers(readers.destination, facts, unexplained).await;

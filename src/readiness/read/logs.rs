@@ -31,8 +31,9 @@ pub(super) async fn read_groups(
     groups
 }
 
-/// Reads the destination's logs before the source's, so that ongoing mirroring never makes a copy
-/// appear ahead. Call it after [`read_groups`], so that each committed offset lies within its log.
+/// Reads the log offsets, on the destination before the source, so that ongoing mirroring never
+/// makes a destination log appear ahead. Call it after [`read_groups`], so that each committed
+/// offset lies within its log.
 #[truemirror_host::boxed]
 pub(super) async fn read_logs(
     readers: &Readers<'_>,
@@ -68,7 +69,7 @@ pub(super) async fn read_logs(
     }
 }
 
-/// Reads the groups and then the logs that the rules want.
+/// Reads the consumer groups and then the logs that the readiness rules need.
 #[truemirror_host::boxed]
 pub(super) async fn read_positions(
     readers: &Readers<'_>,
@@ -99,7 +100,8 @@ async fn read_wanted_groups(
     survey: &TopicSurvey,
     wanted: &WantedGroups,
 ) -> BySide<Groups> {
-    // The other site's mirror may select other groups than this site's.
+    // The mirror at the other site may select other groups than this site's configuration does. So
+    // for that mirror, also read the groups for which its state topic records a difference.
     let noted = noted_groups(facts);
     let is_selected = |group: &str| {
         facts.setup.mirror.groups.filter.matches(group)

@@ -34,7 +34,8 @@ pub(super) async fn count_own_records(
     join_all(counts).await.into_iter().collect()
 }
 
-/// The number of offsets that may hold a record that exists only on `side`.
+/// Returns the number of offsets that may hold a record that exists only on `side`; `None` if the
+/// logs cannot be read.
 #[truemirror_host::boxed]
 async fn own_offsets(
     readers: &Readers<'_>,
@@ -48,7 +49,8 @@ async fn own_offsets(
         .collect();
     let logs = read_copies(readers[side].cluster, &partitions, readers[side].time_limit).await;
 
-    // Only a copy is compared with the other cluster. All records of any other topic count.
+    // Only a destination topic is compared with its source topic. For any other topic, all offsets
+    // count.
     let original = facts
         .source
         .listed_topic(topic)
@@ -90,8 +92,9 @@ async fn own_offsets(
     offsets.try_into().ok()
 }
 
-/// By partition: the offset below which the source may have lost records while it was the standby.
-/// If the state topic does not have it, the source's current log start offset is an upper bound.
+/// Returns, for each partition, the offset below which the source may have lost records while it
+/// was the standby. If truemirror's state topic does not have that offset, the source's current log
+/// start offset serves as an upper bound.
 async fn source_began_at(
     readers: &Readers<'_>,
     facts: &MirrorFacts<'_>,

@@ -16,12 +16,13 @@ use truemirror_kafka::records::log::Log;
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::standby_start::MissingOffsets;
 
-/// Partitions whose retention is checked at the same time.
+/// The number of partitions whose retention is checked at the same time.
 const CHECKED_AT_ONCE: usize = 16;
 
 const RETENTION_MS: &str = "retention.ms";
 
-/// Whether a client has written the destination's record at each of these offsets.
+/// Finds out, for each of these offsets on the destination, whether its record was written by a
+/// client and not by truemirror.
 pub(super) async fn read_writers(
     destination: ClusterReader<'_>,
     facts: &MirrorFacts<'_>,

@@ -17,10 +17,11 @@ use crate::facts::details::{ReplayState, RescuedRecords};
 use crate::facts::mirror::{MirrorFacts, sum_of_ends};
 use crate::rules::rescue_topics::RescuedTopics;
 
-/// The time for the samples of all rescue topics of a mirror.
+/// The time limit for sampling the records of all rescue topics of a mirror.
 const SAMPLING_TIME: Duration = Duration::from_secs(1);
 
-/// The `facts` must have the logs of the `wanted` rescue topics.
+/// Returns the number of records and the replay state of each `wanted` rescue topic on `side`.
+/// `facts` must already have the log offsets of these topics.
 #[truemirror_host::boxed]
 pub(super) async fn read_rescue_topics(
     readers: &Readers<'_>,
@@ -90,7 +91,9 @@ impl Replays<'_> {
         Ok(RescuedRecords { count, replay })
     }
 
-    /// This only improves the advice: `replay` looks for the same signs before it sends a record.
+    /// Looks for a sign that a replay would create duplicates: an earlier replay has lost its
+    /// journal, or the active cluster already has the records. This only improves the advice,
+    /// because `truemirror replay` looks for the same signs before it sends a record.
     async fn sign_of_duplicates(&self, name: &str, topic: &str) -> Option<ReplayState> {
         let other = self.side.other();
         let place = |side: Side, topic: &str| {
@@ -106,7 +109,7 @@ impl Replays<'_> {
             return Some(ReplayState::ProgressLost);
         }
 
-        // An application's internal topics are not replayed anyway.
+        // The internal topics of Kafka Streams, Connect or a registry are not replayed anyway.
         if application_of(topic).is_some() || Instant::now() >= self.sampling_deadline {
             return None;
         }

@@ -1,5 +1,7 @@
 //! The first step of every readiness report. It reads the metadata of both clusters, takes
-//! snapshots of their state topics, and determines which cluster is active for each topic.
+//! snapshots of truemirror's internal state topic on each, and determines which cluster is active
+//! for each topic. With a *pair* of mirrors in opposite directions, the *plan* of each mirror says
+//! which topics it replicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,8 +34,8 @@ impl Connections {
             unread = self.read_newest_states(&facts, time_limit).await;
         }
 
-        // Nothing is awaited between the plans and the snapshots, so that they show the same
-        // records.
+        // Nothing is awaited between computing the plans and taking the snapshots, so that both
+        // reflect the same content of the state topics.
         let pairing = self.pairing.as_deref();
         let pair = match pairing {
             Some(pairing) => Some(plan_both(pairing, &facts, time_limit).await),
@@ -46,7 +48,8 @@ impl Connections {
         let mirror = Arc::from(setup.mirror.name.as_str());
         let mut directions = topic_directions(&states, &mirror, plan);
 
-        // A recreated topic has no copy yet, but it has clients.
+        // A topic that was deleted and recreated on the source is not mirrored again yet, but its
+        // clients use the source.
         let recreated = states.recreated_topics(&mirror, facts.source.metadata());
         directions.extend(
             recreated
@@ -148,7 +151,8 @@ impl Connections {
     }
 }
 
-/// The cluster that clients use for each topic. Without a pair, only a stop moves them.
+/// Returns, for each topic, the cluster that its clients use. Without a pair, that is the source
+/// until mirroring of the topic is stopped, and then the destination.
 pub(crate) fn topic_directions(
     states: &ReadModel,
     mirror: &Arc<str>,
@@ -170,9 +174,9 @@ pub(crate) fn topic_directions(
     directions
 }
 
-/// Before a topic is first mirrored, the state topics have no direction for it. A pair's
-/// configuration file names the active cluster, so the site that starts first must not assume that
-/// it is the standby.
+/// Sets the direction of topics that have never been mirrored, for which the state topics have
+/// none. It comes from the pair's configuration file, which names the active cluster. Otherwise the
+/// site that starts first would assume that it is the standby.
 fn direct_first_topics(
     directions: &mut BTreeMap<Arc<str>, Direction>,
     plan: &Plan,

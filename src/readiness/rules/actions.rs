@@ -1,6 +1,7 @@
 //! Collects the readiness findings that persist until an operator acts on them or dismisses them
-//! with `truemirror recover`: lost records, late writes, rescue topics that await a replay, and
-//! removed write fences.
+//! with `truemirror recover`. They report lost records, writes to the old cluster after a failover,
+//! records that a repair has saved and that still have to be sent to the active cluster, and the
+//! removal of the ACLs that deny writes to the standby.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,7 +62,8 @@ pub(crate) fn action_findings(facts: &MirrorFacts<'_>, unchecked: &mut Unchecked
     findings
 }
 
-/// One finding for all these topics, with the text of the first. `recover` dismisses it.
+/// Builds one finding for all topics in `texts`, with the text of the first as the example. Its
+/// remedy ends with the `truemirror recover` command that dismisses it.
 fn task(
     facts: &MirrorFacts<'_>,
     code: Code,
@@ -154,8 +156,9 @@ fn removed_fences(facts: &MirrorFacts<'_>) -> Option<Finding> {
     task(facts, Code::FenceRemoved, texts.collect(), KEEP_FENCE)
 }
 
-/// The message for a topic that was stopped with `missing` offsets of its initial sync left. `None`
-/// once the opposite mirror replicates the topic back over its original.
+/// Returns the message for a topic that was failed over while its initial sync still had `missing`
+/// offsets to go. `None` once the mirror in the opposite direction replicates the topic back to the
+/// old source. `pair_record` is that mirror's state record of the topic.
 fn incomplete_copy_text(
     topic: &str,
     missing: i64,

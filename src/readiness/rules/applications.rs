@@ -119,8 +119,8 @@ fn describe_group(
         let offsets = states.map(|state| state?.offsets.get(topic).cloned());
         let offsets = offsets.map(Option::unwrap_or_default);
         let active = facts.active_side_of(topic);
-        // Kafka deletes a topic's committed offsets with the topic, so those left on the standby
-        // are meaningless.
+        // If the topic was deleted on the active cluster, Kafka has deleted its committed offsets
+        // there too, so the offsets left on the standby are meaningless.
         let position = active
             .filter(|side| !facts.cluster(*side).lacks_topic(topic))
             .map(|side| {

@@ -2,8 +2,8 @@
 //! the topic is paused, or it was deleted on the source. `topic_findings` turns the cause into a
 //! message.
 //!
-//! Here a topic's *record* is its entry in the state topic, and the *pair* is the mirror in the
-//! opposite direction.
+//! A topic's *state record* is its entry in truemirror's internal state topic. A *pair* is two
+//! mirrors in opposite directions, and its *plan* says which of them replicates each topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,26 +28,33 @@ use truemirror_wire::reason_text;
 pub(crate) enum UnreadyCause {
     /// A partition is FAILED, for a reason with this code.
     Failed(Option<String>),
-    /// truemirror cannot prepare the topic, for a reason with this code.
+    /// truemirror cannot create or configure the topic on the destination, for a reason with this
+    /// code.
     Unprepared(Option<String>),
-    /// The FAILED partitions wait for a repair that needs no operator.
+    /// The FAILED partitions have diverged, and wait for an automatic repair that needs no
+    /// operator.
     Repairing,
-    /// Another mirror is mirroring the topic, or has stopped it so that clients can use it.
+    /// Another mirror is mirroring the topic, or has stopped mirroring it so that clients can use
+    /// it.
     Refused(TopicBlocker),
-    /// It is not known which cluster of the pair has the original.
+    /// Both clusters of the pair have the topic, but it is not known which of them the clients use.
     NoActiveCluster,
-    /// The topic is gone from the source, and nothing shows that it was an ordinary deletion.
+    /// The topic is gone from the source, and so are all other mirrored topics. The cluster may
+    /// therefore have been wiped.
     SourceGone,
     /// The topic was deleted on the source, and the state topic does not record that yet.
     Deleted,
     /// The topic was recreated on the source, and the state topic does not record that yet.
     Recreated,
-    /// The source's topic is itself a copy, and its original has been deleted.
+    /// The source's topic was itself mirrored from the destination, where it has since been
+    /// deleted.
     OnlyCopy,
     /// Only the source has the topic, and the source is the standby.
     OnlyAtStandby,
-    /// Both clusters have lost or replaced the topic.
+    /// The topic that was mirrored no longer exists on either cluster: it was deleted, or replaced
+    /// by a new one.
     Ended,
+    /// The destination topic has more partitions than the source topic.
     TooManyPartitions,
     Paused,
     /// A partition is not MIRRORING yet.
@@ -59,7 +66,7 @@ pub(crate) struct Problem {
     pub(crate) cause: UnreadyCause,
     /// A description of the first affected partition, if the cause concerns partitions.
     pub(crate) detail: String,
-    /// The reason of that partition, if it is FAILED.
+    /// Why that partition has failed, if it is FAILED.
     pub(crate) reason: Reason,
 }
 
@@ -112,24 +119,26 @@ impl PlannedRole {
 pub(crate) struct TopicFacts<'f> {
     pub(crate) mirror: &'f Arc<str>,
     pub(crate) name: &'f Arc<str>,
-    /// The record of the mirror, if the mirror has the topic.
+    /// This mirror's state record of the topic, if it has one.
     pub(crate) record: Option<&'f TopicValue>,
-    /// The record of the pair.
+    /// The opposite mirror's state record of the topic.
     pub(crate) pair_record: Option<&'f TopicValue>,
     /// The states of all partitions of the mirror.
     pub(crate) partitions: &'f BTreeMap<MirrorPartition, PartitionValue>,
-    /// Why truemirror cannot prepare the topic. No partition stores such a failure.
+    /// Why truemirror cannot create or configure the destination topic. The states of the
+    /// partitions do not show such a failure.
     pub(crate) preparation_error: Option<&'f Reason>,
     /// `None` for a cluster whose topics are unknown.
     pub(crate) listings: BySide<Option<&'f Metadata>>,
+    /// Whether the source still has any mirrored topic, which shows that it was not wiped.
     pub(crate) survivor: Survivor,
 }
 
 impl TopicFacts<'_> {
     pub(crate) fn problem(&self) -> Option<Problem> {
         if self.source_lacks_topic() {
-            // Only a topic that a state topic knows may be called a copy, because the remedy
-            // deletes it.
+            // The remedy for a missing source topic is to delete the destination topic. So report
+            // it only if a state record proves that the destination topic was mirrored.
             let is_copy = self.record.is_some() || self.pair_knows_destination_topic();
             let cause = if self.survivor > Survivor::None {
                 UnreadyCause::Deleted
@@ -175,7 +184,8 @@ impl TopicFacts<'_> {
         listing.is_some_and(|listing| listing.id_of(self.name).is_none())
     }
 
-    /// The source of the pair is the destination of this mirror.
+    /// True if the opposite mirror has a state record of the topic that the destination has now.
+    /// That mirror's source is this mirror's destination, so its `source_topic_id` is compared.
     fn pair_knows_destination_topic(&self) -> bool {
         let topic_id = self
             .listings
@@ -199,7 +209,8 @@ impl TopicFacts<'_> {
         counts.source > 0 && counts.source < counts.destination
     }
 
-    /// A partition that needs an operator comes before those that only wait for the repair.
+    /// Returns the problem of the first FAILED partition. A partition that needs an operator takes
+    /// precedence over those that only wait for a repair.
     fn first_failure(&self) -> Option<Problem> {
         let partitions = self.partitions.range(self.key(0)..=self.key(i32::MAX));
         partitions
@@ -212,7 +223,8 @@ impl TopicFacts<'_> {
         let text = value.error_message.as_deref();
         let reason = reason_text::decode(text.unwrap_or("the reason is unknown"));
 
-        // At the end of a repair, a partition has no different offset, and a reason without a code.
+        // In the last stage of a repair, a partition is still FAILED, but no longer has an offset
+        // at which the logs differ, and its reason has no code.
         let is_repaired = reason.label.is_none()
             && value
                 .divergence
@@ -235,7 +247,8 @@ impl TopicFacts<'_> {
         topic.partitions.keys().find_map(|index| {
             let value = self.partitions.get(&self.key(*index));
             let state = value.map(PartitionValue::shown_state).unwrap_or_default();
-            // The processes notice the deletion of a copy only after two listings.
+            // A partition that was deleted on the destination can still show as MIRRORING, because
+            // truemirror notices the deletion only after two metadata refreshes.
             let is_missing = self.listings.destination.is_some_and(|listing| {
                 lacks_partition(listing, &TopicPartition::of(self.name, *index))
             });
@@ -314,7 +327,8 @@ mod tests {
         destination: Option<Metadata>,
     }
 
-    /// The cause after one change to a topic with two MIRRORING partitions.
+    /// Applies `change` to a healthy topic with two MIRRORING partitions, and returns why it is
+    /// then not ready.
     fn cause_after(change: impl FnOnce(&mut Case)) -> Option<UnreadyCause> {
         let mut case = Case {
             record: record(DesiredState::Mirroring, ORIGINAL),
@@ -394,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_needs_no_operator_unless_it_is_blocked_or_has_a_foreign_writer() {
+    fn a_repair_needs_no_operator_unless_it_is_blocked_or_a_client_writes_to_the_standby() {
         let failed = |code: &str| UnreadyCause::Failed(Some(code.to_owned()));
 
         for (reason, expected) in [
@@ -448,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn the_plan_of_a_pair_decides_whether_a_topic_moves_or_is_stuck() {
+    fn the_mirroring_direction_decides_whether_a_switch_moves_a_topic_or_it_is_stuck() {
         use PlannedRole::{Moves, Stuck, Unchanged};
         use WaitCause::{Deleted, NoActiveCluster, OnlyAtStandby, PairUnread};
 

@@ -20,7 +20,8 @@ pub(crate) fn changed_prefix(facts: &MirrorFacts<'_>) -> Option<Finding> {
     Some(finding)
 }
 
-/// Says why the source is not the cluster that this site's mirror expects.
+/// If the source is not the cluster that this site's mirror expects, returns a message that says
+/// so.
 pub(crate) fn other_source(facts: &MirrorFacts<'_>) -> Option<String> {
     if !facts.is_local {
         return None;
@@ -73,7 +74,8 @@ pub(crate) fn cluster_findings(facts: &MirrorFacts<'_>, verdict: &Verdict) -> Ve
     findings
 }
 
-/// The finding about a cluster that has not responded. Only one of a pair's two verdicts gets it.
+/// Returns the finding for a cluster that has not responded. With two mirrors in opposite
+/// directions, only one of their two reports gets it.
 fn unreachable_finding(
     facts: &MirrorFacts<'_>,
     cluster: &ClusterFacts,
@@ -108,8 +110,10 @@ fn unreachable_finding(
     facts.leads().then_some(finding)
 }
 
-/// Once all its topics have moved, a mirror has nothing left to switch, and its source may be shut
-/// down permanently. But an unreachable cluster still hides any remaining work.
+/// Returns the finding for an unreachable cluster of a one-way mirror whose topics have all moved
+/// to the destination. It is not a blocker, because there is nothing left to switch, and the source
+/// may have been shut down permanently. But truemirror cannot tell whether work remains on that
+/// cluster.
 pub(crate) fn unreachable_after_move(facts: &MirrorFacts<'_>, side: Side) -> Option<Finding> {
     if facts.pairing.is_some() || facts.leads() || facts.cluster(side).listing.is_known() {
         return None;

@@ -1,7 +1,7 @@
 //! The readiness rule for consumer offsets that were synced ahead of the mirrored records. An
 //! application may have committed its input offsets while its output has not reached the
-//! destination yet, so it would skip that work after a failover. The offset sync job records the
-//! affected topics in the state topic.
+//! destination yet, so it would skip that work after a failover. The offset sync job saves the
+//! names of the affected output topics in truemirror's state topic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ pub(crate) fn commits_ahead(facts: &MirrorFacts<'_>) -> Vec<Finding> {
 
     let mirrored = facts.states.unstopped_topics(facts.mirror);
 
-    // A stop that left no records on the source has also mirrored all output.
+    // After a switch or failover, the risk remains only if records may have been left on the
+    // source, or if the command is still running. Otherwise all output has been mirrored.
     let mut incomplete: BTreeSet<_> = unsettled_results(facts).into_keys().collect();
     incomplete.extend(facts.states.running_stops(facts.mirror).into_keys());
 

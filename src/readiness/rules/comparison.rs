@@ -24,7 +24,8 @@ const LOGS: Check = Check {
     subject: "the mirrored partitions",
 };
 
-/// The differences between the partitions that both clusters list for these topics.
+/// Returns the differences between the logs of these topics, for the partitions that exist on both
+/// clusters.
 pub(crate) fn log_differences(
     facts: &MirrorFacts<'_>,
     topics: &TopicNames,
@@ -53,7 +54,8 @@ pub(crate) fn log_differences(
     found
 }
 
-/// Compares these `topics`, whose logs have the differences `of_logs`.
+/// Collects all differences for these `topics`. `of_logs` has the differences between their logs,
+/// from `log_differences`.
 pub(crate) fn compare_clusters(
     facts: &MirrorFacts<'_>,
     survey: &TopicSurvey,
@@ -71,7 +73,8 @@ pub(crate) fn compare_clusters(
         unchecked.add(LOGS, Some(&name.topic), cause.clone());
     }
 
-    // `standby_start` handles topics whose own retention has been in effect.
+    // A destination topic that clients have used may have deleted its oldest records under its own
+    // retention. `standby_start` reports that case, so it is dropped here.
     of_logs.retain(|one| {
         let late_start = one.offsets_of(DifferenceKind::LogStartsLate);
         late_start.is_none_or(|(name, _)| !facts.may_have_been_writable(&name.topic))
@@ -93,7 +96,8 @@ pub(crate) fn compare_clusters(
 
     match &facts.measured.jobs {
         Some(jobs) => {
-            // An unreachable source explains each request without a response.
+            // While the source is unreachable, the jobs' requests fail for that reason, which has
+            // its own finding. So keep only the differences with another known cause.
             let of_jobs = jobs
                 .differences
                 .iter()
@@ -144,7 +148,8 @@ fn partition_facts(
             has_backlog: observed.is_some_and(|observed| observed.age.is_none()),
         };
 
-        // Most partitions need no lookup in the state topic.
+        // These offsets from truemirror's state topic matter only if the destination's log starts
+        // or ends after the source's, so most partitions need no lookup.
         if original
             .as_ref()
             .is_ok_and(|original| start > original.start || end > original.end)

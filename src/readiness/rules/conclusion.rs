@@ -10,8 +10,9 @@ use crate::verdict::{Finding, Severity, Verdict};
 
 const REMEDY: &str = "wait. If this persists, run this on the truemirror host: truemirror check";
 
-/// Completes the verdicts of a pair. If a topic's direction is uncertain, the potential loss is
-/// unknown for both mirrors, although only one verdict has the finding.
+/// Completes the verdicts of a pair. If it is uncertain in which direction a topic is mirrored, the
+/// potential data loss is unknown for both mirrors, although only one verdict has the finding.
+/// `unread` has the clusters whose internal state topic was not read to its end.
 pub(crate) fn conclude(inspections: Vec<Inspection>, unread: &[Side]) -> Vec<Verdict> {
     let mut findings = inspections.iter().flat_map(|one| &one.verdict.findings);
     let uncertainty = if !unread.is_empty() {
@@ -40,8 +41,9 @@ pub(crate) fn conclude(inspections: Vec<Inspection>, unread: &[Side]) -> Vec<Ver
     verdicts
 }
 
-/// A topic that is gone from both clusters blocks a switch in either direction, so the mirror that
-/// a switch would use must not look ready.
+/// Moves the findings about topics that are gone from both clusters to the verdict of the mirror
+/// that a switch would use. Such a topic blocks a switch in either direction, so that mirror must
+/// not look ready.
 fn move_ended_topics_to_leader(verdicts: &mut [Verdict]) {
     let [first, second] = verdicts else {
         return;
@@ -67,8 +69,9 @@ fn add_unread_states(verdict: &mut Verdict, unread: &[Side]) {
         return;
     }
 
-    // The unread records may already decide the direction, and `truemirror start` would then
-    // reverse it.
+    // The remedy of these findings is to choose a direction with `truemirror start`. But the unread
+    // part of a state topic may already have decided it, and the command could then reverse it. So
+    // the operator is told to wait instead.
     for finding in &mut verdict.findings {
         if finding.is(Code::Undecided) || finding.is(Code::Conflict) {
             REMEDY.clone_into(&mut finding.remedy);
@@ -82,7 +85,8 @@ fn add_unread_states(verdict: &mut Verdict, unread: &[Side]) {
     }
 }
 
-/// It is a blocker if the state topic on this side holds the records of the verdict's mirror.
+/// Returns the finding that the state topic on `side` is not fully read. It is a blocker if that
+/// topic stores the state of the verdict's own mirror.
 fn finding_about(verdict: &Verdict, side: Side) -> Finding {
     let has_its_records = verdict.is_local == (side == Side::Destination);
     let (severity, cluster) = if has_its_records {

@@ -1,6 +1,6 @@
-//! The readiness rule for topic configs that a switch or failover could not restore to the source's
-//! values. It reports the mismatches recorded in the state topic, with the commands that correct
-//! them.
+//! truemirror overrides some configs of a destination topic while it mirrors it. This is the
+//! readiness rule for those that a switch or failover could not restore to the source's values. It
+//! reports the mismatches saved in truemirror's state topic, with the commands that correct them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,7 +80,8 @@ fn mismatch_finding(
     )
 }
 
-/// One command sets all values, so that a retention limit never applies without its cleanup policy.
+/// Returns the command that corrects a topic. It sets all values at once, so that a retention limit
+/// never applies without its cleanup policy.
 fn correction(facts: &MirrorFacts<'_>, topic: &str, mismatches: &[ConfigMismatch]) -> String {
     let configs = mismatches
         .iter()

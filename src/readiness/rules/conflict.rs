@@ -1,6 +1,6 @@
-//! The readiness rule for a split brain (a *conflict*), where both clusters of a pair have become
-//! active for the same topic. To help the operator choose a cluster, it reports each site's last
-//! switch or failover, and how many records exist only on each cluster.
+//! The readiness rule for a split brain (a *conflict*), where two clusters that mirror to each
+//! other have both become active for the same topic. To help the operator choose a cluster, it
+//! reports each site's last switch or failover, and how many records exist only on each cluster.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::words::{for_command, in_words};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
-/// A conflict concerns both mirrors of the pair, so it is reported only once, for this site's
+/// A conflict concerns the mirrors in both directions, so it is reported only once, for this site's
 /// mirror.
 pub(crate) fn conflict_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
     let (pairing, plan) = facts.pairing.zip(facts.plan)?;
@@ -99,7 +99,7 @@ fn count_unshared_offsets(facts: &MirrorFacts<'_>, side: Side) -> Option<i64> {
     Some(count)
 }
 
-/// The latest of one site's commands, in words.
+/// Describes the latest of one site's switches and failovers.
 fn latest_command(commands: impl Iterator<Item = Promotion>) -> String {
     let Some(last) = commands.max_by_key(|command| command.time_ms) else {
         return "no switch or failover recorded".to_owned();

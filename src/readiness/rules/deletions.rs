@@ -21,7 +21,8 @@ pub(crate) enum Deletion {
 }
 
 impl Deletion {
-    /// Flags the finding if its remedy suggests this deletion.
+    /// Sets `advises_deletion` on the finding if this deletion is harmless, because its remedy then
+    /// suggests it.
     pub(crate) fn marking(&self, finding: Finding) -> Finding {
         Finding {
             advises_deletion: matches!(self, Self::Harmless { .. }),
@@ -29,7 +30,8 @@ impl Deletion {
         }
     }
 
-    /// Why no command is offered for the topics on `cluster`.
+    /// Describes the `records` that a deletion on `cluster` could destroy, which is why no command
+    /// is offered.
     pub(crate) fn describe_loss(records: Option<u64>, cluster: &str) -> String {
         match records {
             Some(1) => format!("1 record may exist only on {cluster}"),

@@ -14,7 +14,8 @@ use super::words::for_command;
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
 
-/// Puts the removal of deny ACLs before the remedy, if they can cause a failure with this `reason`.
+/// If Deny ACLs can be the cause of a failure with this `reason`, prepends the command that removes
+/// them to the finding's remedy.
 pub(crate) fn with_deny_acls(
     facts: &MirrorFacts<'_>,
     finding: Finding,
@@ -50,7 +51,8 @@ pub(crate) fn with_deny_acls(
     }
 }
 
-/// `None` unless truemirror sees an ACL that denies it one of these operations.
+/// Returns the advice to remove the ACLs that deny truemirror one of these operations on `topics`;
+/// `None` if it sees no such ACL.
 pub(crate) fn deny_remedy(
     facts: &MirrorFacts<'_>,
     side: Side,
@@ -68,7 +70,8 @@ pub(crate) fn deny_remedy(
 
     let mut causes = BTreeSet::new();
     for topic in for_command(topics) {
-        // truemirror sets this ACL only where it is a superuser.
+        // truemirror may have denied Write to all users itself, to keep the topic read-only. It
+        // does so only where it is a superuser, so that ACL cannot be the cause.
         let is_read_only = facts
             .states
             .topic(facts.mirror, topic)

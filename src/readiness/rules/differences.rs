@@ -2,8 +2,8 @@
 //! into readiness findings. Differences of the same kind become one finding, with a severity, a
 //! message and a remedy.
 //!
-//! A difference is *noted* when it is saved in the state topic, and *lasting* once it has persisted
-//! beyond a grace period.
+//! A difference is *noted* when it is saved in truemirror's state topic, and *lasting* once it has
+//! persisted beyond a grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,13 +45,14 @@ pub(crate) fn difference_findings(
     let mut findings = Vec::new();
     let mut by_kind = BTreeMap::new();
     for (subject, reported) in comparison.reported(noted) {
-        // The topic rules report these, together with the failures stored in the state topic.
+        // A topic that cannot be created or configured is reported by the `topics` rules, together
+        // with the FAILED partitions.
         if subject.kind == Kind::TopicFailed {
             continue;
         }
 
         let severity = severity_of(facts, subject, reported.is_lasting);
-        // Each job has its own error, so it gets its own finding.
+        // Each sync job has its own error, so it gets its own finding.
         let job = subject
             .name
             .as_deref()
@@ -80,8 +81,8 @@ pub(crate) fn difference_findings(
             )
         };
 
-        // If the state topic holds the maximum number of differences of this kind, some topics may
-        // be missing, so the finding applies to the whole mirror.
+        // The state topic holds only a limited number of differences of each kind. At that limit,
+        // the list of topics may be incomplete, so the finding applies to the whole mirror.
         let noted_of_kind = noted.keys().filter(|subject| subject.kind == alike.kind);
         if noted_of_kind.count() < NOTED_OF_KIND {
             finding = finding.about(alike.topics);
@@ -96,7 +97,8 @@ pub(crate) fn difference_findings(
 fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> Severity {
     let name = subject.name.as_deref().unwrap_or_default();
     match subject.kind {
-        // A leader election, a stopped consumer's session and a first offset sync all end soon.
+        // These are normally temporary: a leader election completes, the session of a stopped
+        // consumer expires, and the first offset sync runs.
         Kind::NoLeader | Kind::GroupOnStandby | Kind::OffsetMissing if !is_lasting => Wait,
         Kind::LogBehind => Wait,
         Kind::JobFailed if is_retried_by_switch(subject) && !facts.active_at_source.is_empty() => {
@@ -321,7 +323,8 @@ fn remedy_of(
     }
 }
 
-/// A failover helps only if the source's partitions are the unavailable ones.
+/// Returns the remedy for unavailable partitions. It suggests a failover only if they are
+/// unavailable on the source.
 fn leader_remedy(facts: &MirrorFacts<'_>, topics: &TopicNames) -> String {
     const RESTORE: &str =
         "start the brokers that host these partitions, or restore the connection to them";
@@ -337,7 +340,9 @@ fn leader_remedy(facts: &MirrorFacts<'_>, topics: &TopicNames) -> String {
     )
 }
 
-/// Only the mirror's own site knows its principal.
+/// Returns the advice that lets truemirror describe the hidden groups. The command names
+/// truemirror's principal, which only the site that runs the mirror knows, so the other site just
+/// says where to get it.
 fn group_grants(facts: &MirrorFacts<'_>) -> String {
     let Some(scopes) = facts.details.hidden_groups.value() else {
         return format!(
@@ -372,7 +377,8 @@ fn skips_of(alike: &DifferencesOfKind<'_>, comparison: &ClusterComparison) -> Ve
     skips.collect()
 }
 
-/// A switch repeats these steps, and completes only if they succeed.
+/// True for the failures of steps that a switch runs again itself: validating the configs that it
+/// restores, and syncing consumer offsets. The switch completes only if they succeed then.
 fn is_retried_by_switch(subject: &Subject) -> bool {
     subject.kind == Kind::FinalConfigs || is_failure_of(subject, JobName::Groups)
 }

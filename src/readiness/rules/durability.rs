@@ -32,7 +32,7 @@ const DURABILITY: Check = Check {
     subject: "min.insync.replicas",
 };
 
-/// By topic: a value on each cluster.
+/// For each topic, the value of one setting on each cluster.
 type Numbers = BTreeMap<Arc<str>, BySide<i64>>;
 
 /// The rack of each broker.
@@ -112,7 +112,8 @@ fn fewer_insync_replicas(
         let source = facts.config(Side::Source, topic, MIN_INSYNC_REPLICAS)?;
         let destination = facts.config(Side::Destination, topic, MIN_INSYNC_REPLICAS)?;
 
-        // A value above the replication factor would block all producers of the copy.
+        // Do not suggest a value above the destination's replication factor, which would block all
+        // producers there.
         let fits = factors
             .get(topic)
             .is_some_and(|factor| source <= factor.destination);
@@ -159,7 +160,8 @@ fn less_durable(facts: &MirrorFacts<'_>, setting: &str, lower: &Numbers) -> Opti
     ))
 }
 
-/// The plan that adds replicas to the first partitions that can get any.
+/// Returns the JSON for `kafka-reassign-partitions.sh` that adds replicas, for the first
+/// `REASSIGNED_AT_ONCE` partitions that can get any. `None` if no partition can.
 fn reassignment(facts: &MirrorFacts<'_>, factors: &Numbers) -> Option<String> {
     let nodes = facts.destination.listing.value()?.brokers.iter();
     let brokers: Racks<'_> = nodes
@@ -185,7 +187,8 @@ fn reassignment(facts: &MirrorFacts<'_>, factors: &Numbers) -> Option<String> {
     Some(json!({"version": 1, "partitions": partitions}).to_string())
 }
 
-/// With a single replica on either side, `min.insync.replicas` can make no difference.
+/// Returns the topics with several replicas on both clusters. With a single replica on either side,
+/// `min.insync.replicas` can make no difference.
 fn replicated(factors: &Numbers) -> impl Iterator<Item = &Arc<str>> {
     let replicated = factors
         .iter()
@@ -193,8 +196,9 @@ fn replicated(factors: &Numbers) -> impl Iterator<Item = &Arc<str>> {
     replicated.map(|(topic, _)| topic)
 }
 
-/// Adds the brokers that follow the preferred leader, which spreads the new replicas as evenly as
-/// the leaders are spread. A broker in a rack with fewer replicas comes first.
+/// Extends `replicas` to the `wanted` number with the brokers whose ids follow that of the
+/// preferred leader. This spreads the new replicas as evenly as the leaders are spread. A broker in
+/// a rack with fewer replicas comes first.
 fn with_more_replicas(replicas: &[BrokerId], brokers: &Racks<'_>, wanted: usize) -> Vec<BrokerId> {
     let leader = replicas.first().copied();
     let mut replicas = replicas.to_vec();

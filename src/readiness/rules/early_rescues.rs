@@ -1,7 +1,8 @@
-//! The readiness rules for *early rescues*. While the repair of a diverged topic waits for
-//! approval, truemirror already copies the records that exist only on the standby to a rescue
-//! topic, before retention can delete them. These findings say whether that copy is complete, going
-//! by the state topic alone.
+//! The readiness rules for *early rescues*. To repair a diverged topic, truemirror removes the
+//! records that exist only on the standby, after saving them in a *rescue topic*. While a repair
+//! waits for an operator's approval, truemirror already copies these records, before retention can
+//! delete them. The findings say whether that copy is complete, going by truemirror's state topic
+//! alone.
 
 use std::sync::Arc;
 
@@ -22,7 +23,9 @@ fn is_undecided(facts: &MirrorFacts<'_>, rescue: &EarlyRescue) -> bool {
     )
 }
 
-/// False for a rescue topic whose records are still in their original topic, or may yet stay there.
+/// True if the records of this rescue topic have to be sent to the active cluster with
+/// `truemirror replay`. False for an early rescue whose records have stayed in their original
+/// topic, or may yet stay there.
 pub(crate) fn has_records_to_replay(facts: &MirrorFacts<'_>, rescue_topic: &Arc<str>) -> bool {
     let early = facts.states.early_rescue(rescue_topic);
     early.is_none_or(|early| !is_undecided(facts, &early) && !early.is_redundant())

@@ -18,7 +18,8 @@ use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::verdict::Finding;
 
-/// The loss from failing over the `moving` topics. Some of the `findings` make it unknown.
+/// Returns the loss from failing over the `moving` topics. It is unknown if one of the `findings`
+/// shows missing records that the measurement does not cover.
 pub(crate) fn failover_loss(
     facts: &MirrorFacts<'_>,
     moving: &TopicNames,
@@ -27,7 +28,8 @@ pub(crate) fn failover_loss(
     let has = |code| findings.iter().any(|finding| finding.is(code));
     let leaves_topics_out = has(Code::NotMirrored) || selected_only_there(facts, moving).is_some();
 
-    // The measurement covers only the ends of the moving topics' logs, so it misses these cases.
+    // The measurement covers only the ends of the moving topics' logs. It misses topics that are
+    // not mirrored, and records that the standby is missing at the start of a log.
     let doubts = [
         leaves_topics_out.then_some(Unknown::TopicsLeftOut),
         has(Code::StandbyStartsLate).then_some(Unknown::StandbyStartsLate),
@@ -40,7 +42,8 @@ fn measured_loss(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Loss {
     if facts.source.listing.is_unknown() {
         return loss_with_unreachable_source(facts, moving);
     }
-    // The other site's state topic says which topics its mirror must copy.
+    // For the other site's mirror, only that site's state topic says which topics it must mirror.
+    // Until it is read, the list of topics is not reliable.
     if !facts.is_local && !facts.states.is_loaded() {
         return Loss::unknown(Unknown::StatesUnread);
     }
@@ -60,8 +63,9 @@ fn age_of(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> Option<Duratio
     facts.measured.observations.get(partition)?.age
 }
 
-/// True if an out-of-sync replica may be holding back the source's high watermark. The copy's age
-/// is measured against that offset, so the records above it can be older.
+/// True if an out-of-sync replica may be holding back the source's high watermark. The age of a
+/// mirrored partition is the time since it last reached that offset. Records above the high
+/// watermark can be older than that, so the age is then no bound for the loss.
 fn awaits_replica(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> bool {
     let topic = facts.source.listed_topic(&partition.topic);
     let listed = topic.and_then(|topic| topic.partitions.get(&partition.partition));
@@ -71,15 +75,16 @@ fn awaits_replica(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> bool {
         && log.is_some_and(|log| log.log_end > log.high_watermark)
 }
 
-/// The records of an unreachable source cannot be counted, but the mirroring processes still know
-/// the age of the copies.
+/// The records of an unreachable source cannot be counted. But the mirroring processes know how
+/// long ago each partition was last caught up, which bounds the loss in time.
 fn loss_with_unreachable_source(facts: &MirrorFacts<'_>, moving: &BTreeSet<Arc<str>>) -> Loss {
     // A mirror that has never run does not even know the topics of its source.
     if moving.is_empty() {
         return Loss::unknown(Unknown::SourceUnresponsive);
     }
 
-    // The last listing of the source can have partitions whose copies do not exist yet.
+    // The last metadata from the source can have partitions that do not exist on the destination
+    // yet. Nothing bounds their loss.
     let last_listed = &facts.source.last_listing;
     let is_uncopied = |(name, listed): (&Arc<str>, &TopicMetadata)| {
         let copies = facts.destination.listed_partitions(name).len();
@@ -106,8 +111,8 @@ fn loss_with_unreachable_source(facts: &MirrorFacts<'_>, moving: &BTreeSet<Arc<s
     of_copies.with_unlisted(facts.setup.mirror.metadata_refresh_interval)
 }
 
-/// Sums the loss over the partitions that `cluster` lists for these topics. It is unknown for a
-/// topic without partitions there.
+/// Sums the loss over the partitions that `cluster` has for these topics. It is unknown for a topic
+/// without partitions there.
 fn sum_over(
     topics: &BTreeSet<Arc<str>>,
     cluster: &ClusterFacts,

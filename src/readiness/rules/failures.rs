@@ -1,6 +1,6 @@
-//! Builds the readiness findings for FAILED partitions, where mirroring has stopped: either an
-//! automatic repair is in progress, or an operator has to act. `topics` has already grouped the
-//! topics by cause.
+//! Builds the readiness findings for FAILED partitions, which are no longer being mirrored. Either
+//! truemirror is repairing them automatically, by removing the records in which the destination has
+//! diverged, or an operator has to act. `topics` has already grouped the topics by cause.
 
 use std::sync::Arc;
 
@@ -32,8 +32,8 @@ pub(crate) fn repair_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Fi
     Finding::new(Blocker, Code::PartitionFailed, text, remedy)
 }
 
-/// The finding for topics that truemirror cannot create or configure on the destination. It retries
-/// automatically, without `recover`.
+/// Builds the finding for topics that truemirror cannot create or configure on the destination.
+/// truemirror retries these automatically, so the remedy does not ask for `truemirror recover`.
 pub(crate) fn preparation_finding(
     facts: &MirrorFacts<'_>,
     partition: &str,
@@ -91,7 +91,8 @@ pub(crate) fn failure_finding(
             reason.facts.clone(),
             format!("{step}; truemirror then repairs {destination}, or asks for approval here"),
         ),
-        // Among the stored reasons, only a divergence has a separate remedy.
+        // Of the failure reasons in the state topic, only those for diverged logs have a separate
+        // remedy, so `remedy` identifies a divergence.
         _ if reason.remedy.is_some() && !reason.is(Code::RepairGivenUp) => {
             let repair = format!(
                 "do not delete the topic on {destination} manually: it may have records that \

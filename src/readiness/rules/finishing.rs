@@ -1,5 +1,6 @@
 //! The readiness rule for a `truemirror finish` (the permanent end of mirroring) that has been
-//! recorded but is not yet complete at both sites. Until it is, truemirror must keep running.
+//! saved in truemirror's state topic but is not yet complete at both sites. Until it is, truemirror
+//! must keep running.
 
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use truemirror_domain::reasons::Code;
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
-/// The sites that have not recorded or wound down all finished topics.
+/// Returns the sites that have not completed the command: their state topic does not mark all its
+/// topics as finished yet, or still has the mirroring state of some of them.
 pub(crate) fn finishing_sites(facts: &MirrorFacts<'_>) -> Vec<String> {
     let finished = facts.finished();
     let is_pending = |states: &ReadModel, mirror: &Arc<str>| {
@@ -30,7 +32,8 @@ pub(crate) fn finishing_sites(facts: &MirrorFacts<'_>) -> Vec<String> {
     sites
 }
 
-/// Only the verdict on this site's mirror has the finding.
+/// Returns the finding for an incomplete command. It appears only once, in the report on this
+/// site's mirror.
 pub(crate) fn running_finish(facts: &MirrorFacts<'_>) -> Option<Finding> {
     let sites = facts.is_local.then(|| finishing_sites(facts))?;
     let text = format!(

@@ -1,6 +1,6 @@
 //! The readiness rule that detects a producer writing to the standby. If a mirrored partition is
 //! ahead of its source, it checks whether a client wrote the first extra record. The mirror itself
-//! would notice only at its next refresh.
+//! would notice only at its next metadata refresh.
 
 use std::sync::Arc;
 
@@ -24,8 +24,8 @@ const FOREIGN_WRITES: Check = Check {
     subject: "who has written the last records on the standby",
 };
 
-/// The records to examine: for the first few topics with a MIRRORING partition that is ahead, the
-/// first offset beyond the source's end.
+/// Returns the records whose writer must be checked. For each of the first few topics with a
+/// MIRRORING partition that is ahead, this is the first offset beyond the source's end offset.
 pub(crate) fn unexplained_records(
     facts: &MirrorFacts<'_>,
     of_logs: &[ClusterDifference],

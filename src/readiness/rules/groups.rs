@@ -40,7 +40,7 @@ pub(crate) fn syncs_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> boo
         && facts.source.listing.is_known()
 }
 
-/// The groups for which the state topic records a difference.
+/// Returns the groups for which truemirror's state topic records a difference between the clusters.
 pub(crate) fn noted_groups(facts: &MirrorFacts<'_>) -> BTreeSet<Arc<str>> {
     let subjects = facts.states.differences(facts.mirror).into_keys();
     subjects
@@ -49,9 +49,10 @@ pub(crate) fn noted_groups(facts: &MirrorFacts<'_>) -> BTreeSet<Arc<str>> {
         .collect()
 }
 
-/// True if the consumer offsets of a mirrored topic may never have been synced. Only the mirror's
-/// coordinator knows for sure. Other processes rely on the state topic's entry for the initial
-/// sync, which the coordinator removes when it compares the groups.
+/// True if the consumer offsets of a mirrored topic may never have been synced. Only the process
+/// that coordinates the mirror knows for sure, because it runs the sync. Other processes check
+/// whether the state topic still has the topic's entry for the initial sync, which the coordinating
+/// process removes when it compares the groups.
 pub(crate) fn awaits_first_sync(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> bool {
     let mirrored = survey.mirrored();
     let is_unsynced = match &facts.measured.jobs {
@@ -67,9 +68,9 @@ pub(crate) fn awaits_first_sync(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -
     is_unsynced && facts.setup.mirror.groups.sync
 }
 
-/// The selected group names whose visibility must be tested; `None` if the source is known to list
-/// all groups. It does so for a principal that may read its ACLs, because both need Describe on the
-/// cluster.
+/// Returns the selected group names for which it must be tested whether truemirror may describe
+/// them. `None` if the source is known to list all groups. That is so if truemirror could read the
+/// source's ACLs, because both need Describe on the cluster.
 pub(crate) fn group_scopes_to_probe(
     facts: &MirrorFacts<'_>,
     survey: &TopicSurvey,
@@ -93,7 +94,8 @@ pub(crate) fn compare_groups(
             .flatten(),
     );
 
-    // The other site's mirror may select other groups than this site's.
+    // The mirror at the other site may select other groups than this site's configuration does. So
+    // after its first sync, compare only the groups for which it has recorded a difference.
     let noted = noted_groups(facts);
     let compares_all = facts.is_local || awaits_first_sync(facts, survey);
     let is_compared = |group: &&Arc<str>| compares_all || noted.contains(*group);
@@ -176,7 +178,7 @@ fn compare_group(
         .committed_offsets()
         .filter(|(name, _)| topics.contains(&name.topic))
     {
-        // The comparison of the partitions reports a log that could not be read.
+        // Skip a log that could not be read. The comparison of the partitions already reports it.
         let (Ok(original), Ok(copy)) = (
             facts.log(Side::Source, &partition),
             facts.log(Side::Destination, &partition),
@@ -184,7 +186,8 @@ fn compare_group(
             continue;
         };
 
-        // The other mirror of the pair reports a group that has not moved with its topic.
+        // If an earlier switch only copied this offset to the source, the group has not moved with
+        // its topic, and still runs on the destination. The opposite mirror reports that.
         let on_destination = destination.offset(&partition);
         if on_destination.is_some()
             && migrating_pair.is_some_and(|pair| pair.has_copied(group, &partition, on_source))
@@ -216,7 +219,9 @@ fn compare_group(
     Ok(found)
 }
 
-/// With a topic prefix, each cluster is expected to have its own consumers.
+/// Returns a difference if the group consumes the topic on both clusters. That is not reported if
+/// mirrored topics get a name prefix, because each cluster is then expected to have its own
+/// consumers.
 fn members_on_both(
     facts: &MirrorFacts<'_>,
     group: &str,
@@ -240,8 +245,9 @@ fn members_on_both(
     )
 }
 
-/// The unmirrored topics that the groups of the `moving` topics also consume. This does not apply
-/// with a topic prefix, where applications do not move as a whole.
+/// Returns a difference for each unmirrored topic that is consumed by a group that also consumes a
+/// `moving` topic. This does not apply if mirrored topics get a name prefix, because applications
+/// then do not move as a whole.
 fn unmirrored_inputs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<ClusterDifference> {
     if facts.has_prefix() {
         return Vec::new();
@@ -286,7 +292,7 @@ fn is_unmirrored(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
         && !facts.setup.mirror.topics.filter.matches(topic)
 }
 
-/// The note about `mirror.groups.sync = false`.
+/// Returns the finding that reminds the operator of `mirror.groups.sync = false`.
 pub(crate) fn unsynced_groups(
     facts: &MirrorFacts<'_>,
     comparison: &ClusterComparison,

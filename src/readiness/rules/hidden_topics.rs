@@ -37,19 +37,22 @@ enum Authorizer<'a> {
 /// Why a pattern may match topics that truemirror does not see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Uncertainty {
+    /// The source has denied the request for a name that matches the pattern.
     NamesHidden,
+    /// The source has not responded for such a name.
     Unanswered,
+    /// The ACLs cannot be read, so the requested names may not represent all matches.
     AclsUnknown,
 }
 
 #[derive(Default)]
 pub(crate) struct HiddenTopics {
     pub(crate) findings: Vec<Finding>,
-    /// The topics that the source may have, although its listing lacks them.
+    /// The topics that the source may have, although they are missing from its metadata.
     pub(crate) may_exist: BTreeSet<Arc<str>>,
 }
 
-/// The names about which the source must be asked.
+/// Returns the topic names to request from the source, to find out whether they are hidden.
 pub(crate) fn names_to_probe(facts: &MirrorFacts<'_>) -> Vec<Arc<str>> {
     if facts.source.listing.is_unknown() {
         return Vec::new();
@@ -74,8 +77,8 @@ fn is_surely_visible(facts: &MirrorFacts<'_>, name: &str) -> bool {
 fn probed_patterns<'f>(facts: &MirrorFacts<'f>) -> Vec<PatternProbes<'f>> {
     let filter = &facts.setup.mirror.topics.filter;
     match source_authorizer(facts) {
-        // A switch would not use this mirror, or another finding says that the source is
-        // unreachable.
+        // No patterns are tested for a mirror that a switch would not use, or for an unreachable
+        // source, which has its own finding.
         _ if !facts.leads() || facts.source.listing.is_unknown() => Vec::new(),
         Authorizer::Absent => Vec::new(),
         Authorizer::Shown(acls) => pattern_probes(filter, acls),
@@ -112,8 +115,9 @@ pub(crate) fn hidden_topics(facts: &MirrorFacts<'_>) -> HiddenTopics {
     }
 }
 
-/// The topics that `include` names or that are being mirrored, but that the source has not listed.
-/// If the source is unreachable, only those that the destination does not have.
+/// Returns the topics that `mirror.topics.include` names or that are being mirrored, but that are
+/// missing from the source's metadata. If the source is unreachable, returns only the named topics
+/// that the destination does not have.
 fn unlisted_topics(facts: &MirrorFacts<'_>) -> BTreeSet<Arc<str>> {
     let selector = &facts.situation.selector;
     let mut names = named_topics(selector.filter());
@@ -177,10 +181,11 @@ fn unanswered_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Fi
     Some(Finding::new(Wait, Code::TopicHidden, text, remedy).about(topics))
 }
 
-/// A name that matches no topic is harmless in itself, but it may be a typo for a topic that is
-/// then not mirrored.
+/// Reports the names in `include` that match no topic. Such a name is harmless in itself, but it
+/// may be a typo for a topic that is then not mirrored.
 fn absent_finding(facts: &MirrorFacts<'_>, mut topics: Vec<Arc<str>>) -> Option<Finding> {
-    // A topic with a copy or a record has its own finding.
+    // A topic that exists on the destination or in truemirror's state topic has been mirrored
+    // before, and has its own finding.
     topics.retain(|name| {
         facts.destination.lacks_topic(name) && facts.states.topic(facts.mirror, name).is_none()
     });
@@ -197,7 +202,7 @@ fn absent_finding(facts: &MirrorFacts<'_>, mut topics: Vec<Arc<str>>) -> Option<
     Some(Finding::new(Note, Code::TopicAbsent, text, remedy).about(topics))
 }
 
-/// One note for all patterns that are uncertain for the same reason.
+/// Reports the patterns that may match hidden topics, with one finding for each reason.
 fn pattern_findings(
     facts: &MirrorFacts<'_>,
     patterns: &[PatternProbes<'_>],
@@ -297,7 +302,8 @@ fn pattern_grants(facts: &MirrorFacts<'_>, patterns: &[&str]) -> String {
     commands.join("; ")
 }
 
-/// `None` if truemirror is certain to see all topics that match the pattern.
+/// Says why a pattern may match hidden topics; `None` if truemirror is certain to see all topics
+/// that match it.
 fn uncertainty_about(
     probes: &PatternProbes<'_>,
     answers: &VisibilityByName,
@@ -326,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_is_verified_only_if_all_its_probe_names_are_visible() {
+    fn a_topic_pattern_is_verified_only_if_all_its_sample_names_may_be_described() {
         let acls = BTreeSet::new();
         let shown = Authorizer::Shown(&acls);
         let unknown = Authorizer::Unknown;

@@ -66,20 +66,22 @@ pub(crate) fn initial_sync_finding(
     Some(Finding::new(Severity::Wait, Code::FirstCopy, text, remedy).about(topics))
 }
 
-/// How many offsets the copy is still missing below the source's initial end offsets.
+/// Returns how many offsets the destination is still missing below the first ends.
 fn rest_of_initial_sync(
     facts: &MirrorFacts<'_>,
     topic: &Arc<str>,
     first_ends: &OffsetsByPartition,
 ) -> Result<i64, Unread> {
     let mut copy_ends = facts.end_offsets(Side::Destination, topic)?;
-    // Until the source is active, the destination's topic can have other records.
+    // Until the source is the topic's active cluster, the destination's topic can hold other
+    // records than mirrored ones, so its end offsets do not count as progress.
     if !facts.active_at_source.contains(topic) {
         copy_ends.clear();
     }
 
-    // A source that has lost its tail ends below its initial end offsets, which the copy can then
-    // never reach.
+    // A source that has lost its last records ends below the first ends, which the destination can
+    // then never reach. So the sync also counts as complete once the destination has caught up with
+    // the source.
     let source_ends = facts.end_offsets(Side::Source, topic);
     if source_ends.is_ok_and(|ends| missing_below(&ends, &copy_ends) == 0) {
         return Ok(0);

@@ -1,7 +1,8 @@
-//! The readiness rules for topics that are no longer mirrored because they were deleted, deselected
-//! or finished. The destination keeps its copies, and a note lists them with their *outlook*: when
-//! each expires, or why it is kept. A deletion or deselection that looks like a mistake gets its
-//! own finding.
+//! The readiness rules for topics that are no longer mirrored because they were deleted on the
+//! source, deselected in the configuration, or ended with `truemirror finish` (*finished*). The
+//! destination keeps its copies, and one finding lists them with their *outlook*: when each
+//! expires, or why it is kept. A deletion or deselection that looks like a mistake gets its own
+//! finding.
 
 use std::sync::Arc;
 
@@ -26,7 +27,8 @@ const LISTED_LINES: usize = 50;
 #[derive(Default)]
 struct KeptTopics {
     deleted: Vec<(Arc<str>, KeptCopy)>,
-    /// The rescue topics with the old records of recreated topics.
+    /// The topics in which truemirror has saved the old records of topics that were recreated on
+    /// the source.
     old_records: Vec<(Arc<str>, Outlook)>,
     deselected: Vec<Arc<str>>,
     finished: Vec<Arc<str>>,
@@ -133,7 +135,8 @@ impl KeptTopics {
         lines
     }
 
-    /// The topics that never expire, although nothing suggests that anybody needs them.
+    /// Returns the topics that the operator may delete manually: they never expire, although
+    /// nothing suggests that anybody needs them.
     fn removable(&self) -> Vec<(&Arc<str>, Clearance)> {
         let copies = self
             .deleted
@@ -141,7 +144,8 @@ impl KeptTopics {
             .filter(|(_, copy)| copy.subscribers.is_empty());
         let copies =
             copies.map(|(topic, copy)| (topic, &copy.outlook, copy.contents.own_records()));
-        // The records that the active cluster never had went to another rescue topic.
+        // These topics count as having no records of their own, because any records that the active
+        // cluster never had were saved in a separate topic.
         let old_records = self
             .old_records
             .iter()
@@ -169,8 +173,9 @@ impl KeptTopics {
             .collect()
     }
 
-    /// Also `None` while a state topic is not fully read, because it may record a failover to one
-    /// of these copies.
+    /// Returns the command that deletes the `removable` topics. It is also `None` while one of
+    /// truemirror's state topics is not fully read, because the unread part may record a failover
+    /// to one of these copies.
     fn cleanup_command(&self, facts: &MirrorFacts<'_>) -> Option<String> {
         let (names, clearances): (Vec<_>, Vec<_>) = self.removable().into_iter().unzip();
         let clearance = clearances
@@ -237,7 +242,8 @@ pub(crate) fn kept_copy_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
         .collect()
 }
 
-/// Deselecting every topic of a mirror is more likely a typo than routine work.
+/// Reports a mirror whose topics have all been deselected, which is more likely a typo than routine
+/// work.
 fn empty_selection(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Finding> {
     let mirror = facts.mirror;
     let has_other_topics = || {
@@ -291,8 +297,9 @@ fn subscribed_topics(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Findi
     Some(Finding::new(ActionNeeded, Code::DeletedTopicInUse, text, remedy).about(topics))
 }
 
-/// A source can have recreated a deleted topic just before it became unreachable. `failover --all`
-/// leaves the old copy read-only, so the applications of the new topic could not write.
+/// Warns about deleted topics while the source is unreachable, because it may have recreated one
+/// just before the outage. `failover --all` leaves the old copy read-only, so the applications of
+/// the new topic could not write.
 fn possibly_recreated(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Finding> {
     if kept.deleted.is_empty() || facts.source.listing.is_known() {
         return None;

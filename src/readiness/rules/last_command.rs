@@ -1,5 +1,6 @@
-//! Finds the last switch or failover in the state topics, for the readiness report. The clocks of
-//! the two sites are never compared. Instead, the command that counts is the one at the site whose
+//! Finds the last switch or failover (a *command*) in truemirror's state topics, for the readiness
+//! report. Each site timestamps the commands that made its cluster active, and the clocks of the
+//! two sites are never compared. Instead, the command that counts is the last one at the site whose
 //! cluster is active.
 
 use std::collections::BTreeMap;
@@ -40,7 +41,8 @@ pub(crate) fn last_command(facts: &MirrorFacts<'_>) -> Option<LastCommand> {
     })
 }
 
-/// The cluster of a pair that has clients. If both have some, it is the source.
+/// Returns the cluster that has clients, for two mirrors in opposite directions. If both clusters
+/// have some, it is the source.
 fn active_side(facts: &MirrorFacts<'_>) -> Option<Side> {
     if !facts.active_at_source.is_empty() || !facts.conflicts.is_empty() {
         return Some(Side::Source);
@@ -56,8 +58,9 @@ fn active_side(facts: &MirrorFacts<'_>) -> Option<Side> {
     }
 }
 
-/// A mirror without a pair records no commands. But it starts monitoring its source for late writes
-/// when a stop completes, which gives the time.
+/// Returns the last command of a one-way mirror, which does not record its commands. But when a
+/// switch or failover completes, it starts monitoring the source for late writes, and the start of
+/// that monitoring gives the time.
 fn last_stop(facts: &MirrorFacts<'_>) -> Option<LastCommand> {
     let times = facts.states.pick_topics(facts.mirror, |record| {
         Some(record.source_watch.as_ref()?.began_ms)
@@ -71,7 +74,8 @@ fn last_stop(facts: &MirrorFacts<'_>) -> Option<LastCommand> {
     })
 }
 
-/// The command that has sent the clients of a stopped topic to the destination.
+/// Returns the kind of command that stopped mirroring a topic and sent its clients to the
+/// destination.
 pub(crate) fn kind_of_move(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> CommandKind {
     if let Some(plan) = facts.plan {
         let command = plan
@@ -91,14 +95,16 @@ pub(crate) fn kind_of_move(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> Command
         .map(|switch| switch.step)
     {
         Some(SwitchStep::Stop | SwitchStep::Writable) => CommandKind::Switch,
-        // The record of a switch stays if its topic is started again and fails over.
+        // The state record of a completed switch remains even if the topic is later mirrored again
+        // and then failed over. So it does not prove that the last command was a switch.
         Some(SwitchStep::Done) => CommandKind::Unknown,
         _ => CommandKind::Failover,
     }
 }
 
-/// The kind and the time of the last command at one site. The other site has recorded the times of
-/// the commands that it has accepted, so all of these times come from the same clock.
+/// Returns the kind and the time of the last command at `site`. The other site's state topic also
+/// counts, because it has the times of the commands from `site` that it has seen. All of these
+/// times therefore come from the clock of `site`.
 fn last_command_at(
     site: Side,
     records: &BySide<BTreeMap<Scope, Commands>>,
@@ -136,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_clock_of_the_active_site_counts() {
+    fn the_time_of_the_last_switch_comes_only_from_the_clock_of_the_active_site() {
         use CommandKind::{Switch, Unknown};
 
         let site = |own_ms: Option<i64>, seen_ms| {

@@ -24,7 +24,8 @@ const PERMISSIONS: Check = Check {
     subject: "the applications' permissions",
 };
 
-/// The findings that keep the moving topics from being stopped now. The worst comes first.
+/// Returns the findings that keep the switch from stopping the mirroring of its topics and making
+/// them writable. The worst comes first.
 pub(crate) fn last_look(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Finding> {
     let moving = &survey.moving;
     let mut unchecked = Unchecked::default();
@@ -34,7 +35,9 @@ pub(crate) fn last_look(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Fi
     let mut findings = standby_start_findings(facts, &of_logs, &mut unchecked);
     findings.extend(late_group_findings(facts, &mut unchecked));
 
-    // The switch itself has just compared the logs and synced the offsets.
+    // The switch itself has just compared the logs and synced the offsets. So only two differences
+    // are left to check: a destination offset that is ahead, and groups that are hidden from the
+    // sync.
     let mut comparison =
         compare_clusters(facts, survey, moving.clone(), Vec::new(), &mut unchecked);
     comparison.differences.retain(|one| {
@@ -66,14 +69,16 @@ pub(crate) fn last_look(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Fi
     findings
 }
 
-/// The switch's earlier readiness check assumed that the ACL sync would work. Other missing
-/// permissions were already reported then, and the operator may have waived them.
+/// Returns the permissions that applications would lose because the ACL sync has failed. The
+/// switch's earlier readiness check assumed that this sync would work. Other missing permissions
+/// were already reported then, and the operator may have waived them.
 fn unsynced_permissions(
     facts: &MirrorFacts<'_>,
     moving: &TopicNames,
     unchecked: &mut Unchecked,
 ) -> Vec<Finding> {
-    // ACLs that truemirror may not list were already reported by the earlier check.
+    // Only an unreachable cluster is reported here. If truemirror is not allowed to list the ACLs,
+    // the earlier check has already said so.
     for cluster in [facts.source, facts.destination] {
         if let Seen::Unknown(cause @ Unread::Unreachable(_)) = &cluster.access {
             unchecked.add(PERMISSIONS, None, cause.clone());

@@ -1,7 +1,8 @@
-//! The readiness rule for consumer groups that move after one of their topics has been switched,
-//! and would skip records on the new cluster. Since that switch, someone may have committed an
-//! offset for the group there, retention may have deleted records, or partitions may have been
-//! added.
+//! The readiness rule for consumer groups that move to the new cluster later than one of their
+//! topics did, and would skip records there. Since the switch of that topic, someone may have
+//! committed an offset for the group on the new cluster, retention may have deleted records, or
+//! partitions may have been added. The source is the old cluster, and the destination is the new
+//! one.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -41,7 +42,8 @@ enum Cause {
     NewPartition,
 }
 
-/// A group whose offsets in a switched topic still count on the old cluster.
+/// A group that has yet to move, so that its position in a switched topic is still the one on the
+/// old cluster.
 pub(crate) struct LateGroup<'f> {
     name: &'f Arc<str>,
     pub(crate) topic: &'f Arc<str>,
@@ -92,7 +94,9 @@ fn has_yet_to_move(facts: &MirrorFacts<'_>, group: &LateGroup<'_>) -> bool {
         return false;
     }
 
-    // The reverse mirror of a pair syncs the offsets of a group that has moved, with a delay.
+    // Once a group has moved, the mirror in the opposite direction syncs its offsets back to the
+    // old cluster, with a delay. A synced offset that trails the new cluster's therefore means that
+    // the group has moved.
     let trails_new_cluster = |(name, on_old): (TopicPartition, i64)| {
         let is_synced_back =
             facts
@@ -132,7 +136,8 @@ pub(crate) fn late_group_findings(
                 continue;
             };
 
-            // The group moves with the switch of any of its topics.
+            // The group can move with the switch of any topic that it consumes, so the finding
+            // applies to all of them.
             let (skips, topics) = by_cause.entry(cause).or_default();
             let consumed = group.states.source.offsets.keys();
             topics.extend(

@@ -1,6 +1,10 @@
 //! The readiness rule for records that a forgotten producer wrote to the old cluster after a switch
 //! or failover, with the steps to copy them to the new one. `failover::source_watch` detects these
-//! records and saves the result in the state topic.
+//! records and saves the result in truemirror's state topic.
+//!
+//! The copying is done by a *reverse mirror*, from the new cluster to the old one. It finds that
+//! the logs have diverged and *repairs* the old cluster: it moves these records to a *rescue
+//! topic*, from which `truemirror replay` sends them to the new cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +31,8 @@ pub(crate) fn late_records_finding(
     facts: &MirrorFacts<'_>,
     records: &BTreeMap<Arc<str>, TopicValue>,
 ) -> Option<Finding> {
-    // In a conflict, the source may well be the right cluster for its producers.
+    // If both clusters have become active for a topic, the source may well be the right cluster for
+    // its producers, so their writes are not reported.
     let late: BTreeMap<_, _> = records
         .iter()
         .filter(|(name, record)| record.late_writes().is_some() && !facts.conflicts.contains(*name))
@@ -70,9 +75,10 @@ fn allowed_writers(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Strin
     acls.writers_in_words(topics, facts.source.tools.own_principal().as_deref())
 }
 
-/// A reverse mirror rescues the records when it repairs the source.
+/// Returns the steps that get the late records to the destination, or that dismiss the finding.
 fn late_record_steps(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> String {
-    // The other mirror of a pair has its own finding, with the command for its repair.
+    // A reverse mirror is already configured. It has its own finding, with the command for its
+    // repair.
     if facts.pairing.is_some() {
         return dismissal(facts, topics);
     }
@@ -111,7 +117,8 @@ fn late_record_steps(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> String {
     )
 }
 
-/// The mirrors from this destination back to the source of a mirror without a pair.
+/// Returns the reverse mirrors that were set up separately for this one-way mirror, each with the
+/// state topic that stores its state.
 pub(crate) fn reverse_mirrors<'f>(facts: &MirrorFacts<'f>) -> Vec<(Arc<str>, &'f ReadModel)> {
     let source_states = facts
         .situation

@@ -83,12 +83,13 @@ pub(crate) fn late_start_finding(
     Some(Finding::new(Severity::ActionNeeded, Code::LateStart, text, remedy).about(topics))
 }
 
-/// True if a group that has committed this offset on `side` may need records before the start of
-/// the copy.
+/// True if a group that has committed this offset on `side` may need records before `copy_start`,
+/// the first mirrored offset.
 fn can_skip_records(side: Side, committed: i64, copy_start: i64) -> bool {
     let is_before_start = match side {
         Side::Source => committed < copy_start,
-        // An offset before the start is synced as the start offset, so the two look the same here.
+        // The sync raises an offset before `copy_start` to `copy_start`. So on the destination, an
+        // offset equal to it may stand for an earlier one.
         Side::Destination => committed <= copy_start,
     };
     copy_start > 0 && is_before_start
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offset_equal_to_the_start_may_skip_records_only_on_the_destination() {
+    fn a_committed_offset_at_the_mirroring_start_may_hide_a_skip_only_on_the_destination() {
         let cases = [
             (Side::Source, 99, 100, true),
             (Side::Source, 100, 100, false),

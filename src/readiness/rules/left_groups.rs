@@ -1,6 +1,7 @@
-//! The readiness rules for consumer groups that were left behind by a switch of their topics: they
-//! still have members on the old cluster, or newer offsets there. Running the switch again syncs
-//! (*carries*) those offsets, and `domain::migration::late_offsets` decides which.
+//! The readiness rules for consumer groups that were left behind when a switch moved their topics
+//! from the source to the destination: they still have members on the source, or newer offsets
+//! there. Running the switch again syncs (*carries*) those offsets, and
+//! `domain::migration::late_offsets` decides which. A *pair* is two mirrors in opposite directions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,8 +46,9 @@ struct LeftGroups {
     details: Vec<String>,
 }
 
-/// The switched topics whose groups are checked. After the last switch of a pair, the comparison
-/// of the other mirror finds such groups, and does not read all groups for it.
+/// Returns the switched topics whose groups are checked, which means reading all groups. Once a
+/// pair has switched all its topics, that is done only for `truemirror finish`. The opposite
+/// mirror's regular comparison then finds groups that were left behind, without reading all groups.
 pub(crate) fn switched_topics(facts: &MirrorFacts<'_>) -> TopicNames {
     let is_migrating = facts.pairing.is_none() || !facts.active_at_source.is_empty();
     let least_depth = if is_migrating {
@@ -127,7 +129,8 @@ fn find_left_groups(
                 .offsets
                 .keys()
                 .any(|topic| facts.active_at_source.contains(topic));
-            // Without a pair, its members get no new records, so the group must move now.
+            // Without a pair, nothing is mirrored back to the source. The group's members there get
+            // no new records, so the group must move now.
             let must_move = readers.is_some() && facts.pairing.is_none();
             let left = if stays && !must_move {
                 LeftBehind::OffsetsOfStayingGroup
@@ -144,7 +147,7 @@ fn find_left_groups(
     found
 }
 
-/// The offsets of a group that another switch would sync.
+/// Returns the offsets of a group that running the switch again would sync.
 fn due_offsets(
     facts: &MirrorFacts<'_>,
     group: &Arc<str>,
@@ -171,7 +174,9 @@ fn due_offsets(
                 }),
             };
 
-            // A pair keeps mirroring, and its opposite mirror reports logs that differ.
+            // An offset can be synced only as far as both logs are equal. Without a pair, that is
+            // up to the offset of the switch. A pair keeps mirroring, so there is no limit, and its
+            // opposite mirror reports logs that differ.
             let equal_end = match facts.pairing {
                 Some(_) => Some(i64::MAX),
                 None => facts

@@ -1,6 +1,6 @@
 //! Applies all readiness rules to one mirror, in order, and assembles its *verdict*: the findings,
-//! the state of both clusters and the potential data loss. `conclusion` then applies the rules that
-//! concern both mirrors of a pair.
+//! the state of both clusters and the potential data loss. If two mirrors in opposite directions
+//! form a *pair*, `conclusion` then applies the rules that concern both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,11 +55,12 @@ use crate::verdict::{ClusterState, Finding, Verdict};
 /// A verdict before the rules that concern both mirrors of a pair are applied.
 pub(crate) struct Inspection {
     pub(crate) verdict: Verdict,
-    /// `None` unless the depth asks for it.
+    /// The potential data loss; `None` if the `Depth` of the check does not include it.
     pub(crate) loss: Option<Loss>,
 }
 
-/// False if the depth leaves the findings out, or if the mirror has ended.
+/// False if the `Depth` of the check does not include findings, or if `truemirror finish` has ended
+/// the whole mirror.
 pub(crate) fn has_findings(facts: &MirrorFacts<'_>) -> bool {
     facts.situation.depth >= Depth::Findings && !facts.finished().is_whole_mirror
 }
@@ -71,7 +72,8 @@ pub(crate) fn why_not_evaluated(facts: &MirrorFacts<'_>) -> Option<Unknown> {
     } else if other_source(facts).is_some() {
         Some(Unknown::OtherSource)
     } else {
-        // The state topic of an unreachable destination would be stale.
+        // While the destination is unreachable, what was read from truemirror's state topic there
+        // may be stale.
         facts
             .destination
             .listing
@@ -160,7 +162,9 @@ fn cluster_state(
     cluster: &ClusterFacts,
     active: &BTreeSet<Arc<str>>,
 ) -> ClusterState {
-    // Only a response to a request by name has topics that do not exist.
+    // Rescue topics hold the records that a repair has removed. A deleted one shows up only if the
+    // metadata was requested by name, because such a response also lists the topics that do not
+    // exist.
     let deleted_rescue_topics = cluster.contact.value().into_iter().flat_map(|response| {
         let names = response.topics.keys();
         names.filter(|name| is_rescue_topic(name) && response.id_of(name).is_none())
@@ -180,7 +184,8 @@ fn cluster_state(
     }
 }
 
-/// Rounded up, so that no age is understated.
+/// Returns, for each sync job, the seconds since it last read both clusters. They are rounded up,
+/// so that no age is understated.
 fn read_ages(facts: &MirrorFacts<'_>) -> BTreeMap<String, u64> {
     let ages = facts.measured.jobs.iter().flat_map(|jobs| &jobs.ages);
     ages.map(|(job, age)| (job.name().to_owned(), age.as_secs().saturating_add(1)))
@@ -202,8 +207,9 @@ fn running_switch(facts: &MirrorFacts<'_>) -> Option<Finding> {
     Some(Finding::new(Wait, Code::SwitchRuns, text, remedy))
 }
 
-/// The rules run in two stages. The blockers of the first explain all differences of their
-/// topics, so the second compares only the other topics.
+/// Applies the rules about topics, in two stages. The first finds problems such as a pause, which
+/// explain why a topic differs between the clusters. The second then compares only the other
+/// topics.
 fn add_topic_findings(
     facts: &MirrorFacts<'_>,
     survey: &TopicSurvey,
@@ -250,8 +256,8 @@ fn add_topic_findings(
     comparison
 }
 
-/// The `moving` topics without a finding that blocks their switch. Such a finding, like a pause or
-/// an initial sync, explains all differences of its topics.
+/// Returns the `moving` topics without a finding that blocks their switch. Such a finding, like a
+/// pause or an initial sync, explains all differences of its topics.
 fn unexplained_topics(moving: &BTreeSet<Arc<str>>, findings: &[Finding]) -> BTreeSet<Arc<str>> {
     let mut topics = moving.clone();
     let blocking = findings.iter().filter(|finding| finding.blocks_switch());
@@ -261,7 +267,8 @@ fn unexplained_topics(moving: &BTreeSet<Arc<str>>, findings: &[Finding]) -> BTre
     topics
 }
 
-/// Waiting is pointless if no process is running, so these findings get the remedy of starting one.
+/// If no truemirror process is running, waiting is pointless. So the findings that only a running
+/// process can resolve get the remedy of starting one.
 fn replace_futile_waits(findings: &mut [Finding]) {
     let Some(no_process) = findings.iter().find(|finding| finding.is(Code::NoProcess)) else {
         return;

@@ -1,6 +1,7 @@
-//! The readiness rules for records that were left on the source when mirroring was stopped,
-//! typically by a failover, and for a stop that is still in progress. The counts come from the
-//! result that the stop saved in the state topic.
+//! The readiness rules for records that were left on the source by a *stop*, the step of a failover
+//! or switch that ends mirroring and makes the destination topic writable. They also report a stop
+//! that is still in progress. The counts come from the result that the stop saved in truemirror's
+//! state topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +39,8 @@ pub(crate) fn await_move(facts: &MirrorFacts<'_>) -> String {
     format!("wait for it to complete before you start clients on {destination}")
 }
 
-/// `covered` holds the topics whose missing records another finding already reports.
+/// Returns the finding for the records that stops have left on the source. `covered` holds the
+/// topics whose missing records another finding already reports.
 pub(crate) fn missing_records_finding(
     facts: &MirrorFacts<'_>,
     covered: &[String],
@@ -53,7 +55,8 @@ pub(crate) fn missing_records_finding(
 
     let loss: Loss = results.values().map(StopResult::loss).sum();
     let counts = results.values().map(StopResult::open_transactions);
-    // The source was unreachable during the stop, but may be back by now.
+    // The source was unreachable during the stop, but may be back by now. So give only the amount,
+    // without saying that the source is unreachable.
     let records = if loss.why_unknown() == Some(Unknown::SourceUnresponsive) {
         loss.amount()
     } else {
@@ -80,7 +83,9 @@ pub(crate) fn missing_records_finding(
         kind_of_move(facts, topics.first()?).name()
     );
 
-    // In a pair, the repair clears this finding, unless records are known to be missing.
+    // If there is a mirror in the opposite direction, this finding clears once that mirror has
+    // compared the logs and saved any extra records. That does not apply if records are known to be
+    // missing.
     let remedy = if topics.iter().all(|topic| facts.conflicts.contains(topic)) {
         "resolve the conflict first; do not choose a cluster based on this message".to_owned()
     } else if facts.pairing.is_some() && !is_certain {
@@ -99,6 +104,8 @@ pub(crate) fn missing_records_finding(
     Some(Finding::new(Severity::ActionNeeded, Code::Shortfall, text, remedy).about(topics))
 }
 
+/// Returns the results of the stops that may have left records on the source. A topic is left out
+/// once the mirror in the opposite direction has compared its logs and saved any extra records.
 pub(crate) fn unsettled_results(facts: &MirrorFacts<'_>) -> BTreeMap<Arc<str>, StopResult> {
     let notes = facts.states.stop_notes(facts.mirror).into_iter();
     let mut results: BTreeMap<_, _> = notes

@@ -2,9 +2,9 @@
 //! function from facts about the clusters to findings, and can neither send a request nor read a
 //! clock.
 //!
-//! A rule that needs a fact calls `require`, and passes a failed read on to `unchecked`, which
-//! reports it as `not-checked`. `wanted` says what must be read, and `mirror` applies the rules in
-//! their order.
+//! A rule that needs a fact calls `require` on it. If the fact could not be read, the rule passes
+//! the error on to `unchecked`, which reports it as a `not-checked` finding. `wanted` says what
+//! must be read, and `mirror` applies the rules in their order.
 
 pub(crate) mod actions;
 pub(crate) mod applications;

@@ -23,8 +23,9 @@ const OLD_FENCES: Check = Check {
     subject: "an ACL that denies Write to all users",
 };
 
-/// The Deny ACLs on a cluster that truemirror tracks, and will remove on a switch or failover.
-/// `own_states` is that cluster's state topic, and `other_states` the other cluster's.
+/// Returns the Deny ACLs on a cluster that truemirror tracks, and will remove on a switch or
+/// failover. `own_states` is truemirror's internal state topic on that cluster, and `other_states`
+/// the one on the other cluster.
 pub(crate) fn recorded_fences(
     own_states: Option<&ReadModel>,
     other_states: Option<&ReadModel>,
@@ -40,7 +41,8 @@ pub(crate) fn recorded_fences(
     rules
 }
 
-/// For a pair: the `moving` topics that have an untracked write fence on the source.
+/// Returns the `moving` topics that have an untracked write fence on the source. This is checked
+/// only if there are mirrors in both directions.
 pub(crate) fn unrecorded_fences(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<Arc<str>> {
     let acls = facts
         .source

@@ -1,6 +1,6 @@
-//! The readiness rules for a pair (two mirrors in opposite directions) as a whole: its two sites do
-//! not cooperate, both clusters have active topics, or the policy would not repair a cluster after
-//! a failover.
+//! The readiness rules for a pair (two mirrors in opposite directions) as a whole. They report that
+//! its two sites do not cooperate, that both clusters have active topics, or that `on_divergence`
+//! would leave the old cluster diverged after a failover.
 
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::recreate::OnDivergence;
@@ -20,11 +20,13 @@ pub(crate) fn pair_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
 
     let link = pairing.link;
-    // The opposite mirror's report already says that no process runs there, with the same remedy.
+    // If the opposite mirror has never run, its own report already says that no process runs there,
+    // with the same remedy.
     let is_not_started =
         link == Link::NeverRan && facts.source.members.value().is_none_or(Vec::is_empty);
     if !is_not_started && let Some((text, remedy)) = pairing.names.fault(link) {
-        // Without the other state topic, the clients can have moved to the source unnoticed.
+        // The other site records its failovers in truemirror's state topic on the source. While
+        // that topic is unreadable, the clients may have moved to the source unnoticed.
         let may_have_moved = link == Link::Unreadable && !facts.leads();
         let severity = if may_have_moved {
             Blocker
@@ -58,7 +60,8 @@ pub(crate) fn pair_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     findings
 }
 
-/// Says where new topics belong while both clusters have active topics.
+/// Returns the finding that says which cluster is active for new topics while both clusters have
+/// active topics.
 fn new_topics_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
     let side = match facts.plan?.new_topics {
         Direction::Source => Side::Source,

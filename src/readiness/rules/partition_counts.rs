@@ -1,6 +1,7 @@
 //! Counts a mirror's partitions by state (MIRRORING, FAILED and so on) for the readiness report.
-//! The states come from the state topic, which both sites of a pair read, so the active site needs
-//! no process at the standby to know them.
+//! The states come from truemirror's internal state topic on the destination. With mirrors in both
+//! directions, both sites read that topic, so the active site can count them without asking a
+//! process at the standby.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use super::topics::TopicSurvey;
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::PartitionCounts;
 
-/// `None` until the state topic is read.
+/// Returns `None` until the state topic has been read.
 pub(crate) fn count_partitions(
     facts: &MirrorFacts<'_>,
     survey: &TopicSurvey,

@@ -1,6 +1,6 @@
 //! The readiness rule for consumer groups whose offsets on the destination have not been restored
-//! yet after a diverged topic was repaired. It needs only the state topic, so it also warns during
-//! a failover from an unreachable cluster.
+//! yet after a repair, which recreates or truncates a diverged topic. It needs only truemirror's
+//! state topic on the destination, so it also warns during a failover from an unreachable cluster.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::verdict::{Finding, Severity};
 
-/// Leaves out the topics that one of the `known` findings shows as not being mirrored.
+/// Returns the findings for these groups. It leaves out the topics that are not being mirrored
+/// anyway, according to one of the `known` findings.
 pub(crate) fn pending_offset_findings(
     facts: &MirrorFacts<'_>,
     moving: &TopicNames,

@@ -1,6 +1,8 @@
 //! The readiness rules for applications that would lose access after a switch, because the
-//! destination is missing their ACLs or SCRAM credentials. `domain::failover::permissions` compares the
-//! ACLs; this file prepares its input and turns the result into findings.
+//! destination is missing their ACLs or SCRAM credentials. `domain::failover::permissions` compares
+//! the ACLs; this file prepares its input and turns the result into findings.
+//!
+//! A *write fence* is a Deny ACL with which truemirror keeps producers off the standby cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,8 +40,9 @@ const ON_PURPOSE: &str = "if this is intentional, or the application has another
 /// Whether ACLs that have not been synced yet are treated as present on the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AclSync {
-    /// They are, because a switch syncs them first.
+    /// They are treated as present, because a switch syncs them first.
     Working,
+    /// They are treated as missing, because the ACL sync is failing.
     Failing,
 }
 
@@ -59,7 +62,8 @@ impl AclSync {
     }
 }
 
-/// Without an authorizer the destination denies no request, whatever the source allows.
+/// True if the brokers' authorizer settings must be read. They are not needed if the destination
+/// has no authorizer, because it then denies no request, whatever the source allows.
 pub(crate) fn needs_authorizer_settings(facts: &MirrorFacts<'_>, moving: &TopicNames) -> bool {
     let has_acls = |side| {
         facts
@@ -164,7 +168,8 @@ fn compare_permissions(
     if let Some(gap) = &comparison.refused
         && let Some(mut finding) = missing_acls(facts, gap, &known_settings.destination)
     {
-        // The record of a write fence can be lost with its cluster.
+        // The cause may be a write fence that truemirror no longer knows, because the state topic
+        // that recorded it was lost with its cluster.
         let is_unrecorded = |fence: &AclRule| {
             destination_acls.is_some_and(|acls| acls.contains(fence))
                 && !fences.destination.contains(fence)
@@ -222,7 +227,8 @@ fn compare_principals(
     })
 }
 
-/// `settings` is `None` for a cluster whose broker configs could not be read.
+/// Builds the finding for permissions that could be neither confirmed nor ruled out. `settings` is
+/// `None` for a cluster whose broker configs could not be read.
 fn unverified_finding(
     facts: &MirrorFacts<'_>,
     uncertainty: PermissionWarning,
@@ -307,7 +313,8 @@ fn unknown_clients(facts: &MirrorFacts<'_>, topics: BTreeSet<Arc<str>>) -> Optio
     Some(not_compared(&reason, remedy).about(topics))
 }
 
-/// The remedy if one of these topics has a fence at the destination that no mirror knows.
+/// Returns the remedy if one of these topics has a write fence on the destination that no mirror
+/// tracks.
 fn fence_remedy(
     facts: &MirrorFacts<'_>,
     topics: &[String],
@@ -409,8 +416,9 @@ fn unsynced_acls(
     })
 }
 
-/// True if this mirror is the failback of an unfinished migration, and would have copied the
-/// missing ACLs unless an administrator had removed them.
+/// True if an administrator has probably revoked the missing permissions on purpose, after the
+/// applications left the destination. That is so if this mirror is the reverse direction of a
+/// migration that is only partly done, and its ACL sync would otherwise have created these ACLs.
 fn is_revoked_after_move(facts: &MirrorFacts<'_>, refused: &MissingAccess) -> bool {
     let Some((pairing, states)) = facts.pairing.zip(facts.pair_states) else {
         return false;
@@ -475,8 +483,9 @@ fn missing_logins(facts: &MirrorFacts<'_>, gap: &MissingAccess) -> Finding {
     Finding::new(Blocker, Code::RightsMissing, text, remedy).about(&gap.topics)
 }
 
-/// The authorizers that applications face before and after a switch, ignoring each cluster's
-/// `fences`. `is_copied` selects the ACLs that the mirror syncs.
+/// Returns the authorizers that applications face before a switch (on the source) and after it (on
+/// the destination), ignoring each cluster's write `fences`. `is_copied` selects the ACLs that the
+/// mirror syncs.
 fn after_switch(
     source_acls: &BTreeSet<AclRule>,
     destination_acls: Option<&BTreeSet<AclRule>>,
@@ -548,7 +557,8 @@ fn hidden_acls(cluster: &ClusterFacts, error: &Unread) -> Finding {
     }
 }
 
-/// The cluster whose hidden SCRAM users prevent their comparison.
+/// Returns the cluster on which truemirror may not list the SCRAM users, if that prevents comparing
+/// them.
 fn side_with_hidden_users(access: BySide<&Access>) -> Option<Side> {
     match (&access.source.users, &access.destination.users) {
         (None, _) => Some(Side::Source),

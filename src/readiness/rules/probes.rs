@@ -1,6 +1,9 @@
 //! Brokers silently omit the topics that truemirror may not describe. To find out whether a
 //! mirror's patterns match such hidden topics, the source is asked about a few representative names
 //! (*probes*). This file chooses the names, and `hidden_topics` evaluates the responses.
+//!
+//! `mirror.topics.prefix` can put a *topic prefix* before the names of mirrored topics. truemirror
+//! then uses the prefixed names internally, even for topics on the source.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,18 +12,18 @@ use truemirror_config::{Scope, TopicFilter};
 use truemirror_domain::access::acls::{AclRule, PatternType, ResourceType};
 use truemirror_domain::topics::desired::may_be_mirrored;
 
-/// The names to ask about for one pattern of `include`.
+/// The names to ask about for one pattern of `mirror.topics.include`.
 #[derive(Debug)]
 pub(crate) struct PatternProbes<'f> {
     pub(crate) pattern: &'f str,
-    /// These include the mirror's topic prefix.
+    /// The probes, each with the topic prefix.
     pub(crate) names: BTreeSet<Arc<str>>,
     /// The pattern matches infinitely many names, so `names` represents them only if the ACLs are
     /// known.
     pub(crate) is_open: bool,
 }
 
-/// The selected topics that `include` spells out, with the prefix of the mirror.
+/// Returns the selected topics that `include` names literally, each with the topic prefix.
 pub(crate) fn named_topics(filter: &TopicFilter) -> BTreeSet<Arc<str>> {
     let names = filter.include.texts().flat_map(Scope::spelled_names);
     names
@@ -28,8 +31,8 @@ pub(crate) fn named_topics(filter: &TopicFilter) -> BTreeSet<Arc<str>> {
         .collect()
 }
 
-/// The probes of each pattern that can match more than the names that it spells out. `acls` are
-/// those of the source, with the prefix of the mirror.
+/// Returns the probes of each pattern that can match more than the names that it spells out. `acls`
+/// are those of the source, with the topic prefix added to their topic names.
 ///
 /// An authorizer gives the same answer for all names to which the same ACLs apply. So one name for
 /// the pattern, and one for each ACL within the pattern, stand for all of its matches.
@@ -63,7 +66,8 @@ pub(crate) fn pattern_probes<'f>(
     all_probes
 }
 
-/// The names at the source to which an ACL on topics applies.
+/// Returns the topic names that an ACL applies to, without the topic prefix; `None` if the ACL is
+/// not about topics.
 fn scope_of_acl(filter: &TopicFilter, rule: &AclRule) -> Option<Scope> {
     if rule.resource_type != ResourceType::Topic {
         return None;
@@ -91,8 +95,8 @@ fn probe(filter: &TopicFilter, scope: &Scope) -> Option<Arc<str>> {
     (may_be_selected && is_possible).then_some(copy)
 }
 
-/// True if `exclude` certainly matches every name that begins with `start`. Matching one example
-/// says nothing about the other names.
+/// True if `exclude` certainly matches every name that begins with `start`. It is not enough to
+/// test the probe against `exclude`, because one match says nothing about the other names.
 fn excludes_all_from(filter: &TopicFilter, start: &str) -> bool {
     let patterns = filter.exclude.texts();
     let mut heads = patterns.filter_map(|pattern| pattern.strip_suffix(".*"));
@@ -141,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exclude_that_matches_only_the_example_name_keeps_the_probe() {
+    fn a_pattern_is_still_probed_for_hidden_topics_if_only_its_sample_name_is_excluded() {
         for (exclude, is_probed) in [(r".*\..*", true), (".*mirror.*", true), (".*", false)] {
             let mut filter = filter(&[".*"], "");
             filter.exclude.push(exclude).unwrap();
@@ -152,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_has_a_probe_for_itself_and_for_each_acl_within_it() {
+    fn a_topic_pattern_gets_one_sample_name_for_itself_and_one_for_each_acl_within_it() {
         for prefix in ["", "eu."] {
             let acl = |name: &str, pattern_type| AclRule {
                 pattern_type,

@@ -34,7 +34,8 @@ fn process_in_words(members: &[Identity], id: &str) -> String {
     }
 }
 
-/// Why a switch or failover of the mirror could not complete now.
+/// Explains why a switch or failover of the mirror could not complete now: one of its processes
+/// cannot reach the port of another (its *listener*). `None` if there is no such problem.
 pub fn blocked_stop(members: &[Identity], offers: &Offers, mirror: &str) -> Option<String> {
     let (from, to) = blocked_listeners(offers, mirror).next()?;
     Some(format!(
@@ -45,7 +46,8 @@ pub fn blocked_stop(members: &[Identity], offers: &Offers, mirror: &str) -> Opti
     ))
 }
 
-/// Why the process `id` cannot forward a command for the mirror.
+/// Explains why the process `id` cannot forward a command to a process that runs the mirror; `None`
+/// if it can.
 pub fn blocked_command(
     members: &[Identity],
     offers: &Offers,
@@ -61,8 +63,9 @@ pub fn blocked_command(
     ))
 }
 
-/// The finding for a mirror whose only process refuses connections on its own host. Kafka lists it
-/// as a member until its session times out.
+/// The finding for a mirror whose only process runs on this host, but refuses connections. Kafka
+/// still lists a stopped process as a group member until its session times out, so the group does
+/// not show this.
 pub fn stopped_process(verdict: &Verdict) -> Finding {
     let site = &verdict.destination.name;
     let text =
@@ -98,20 +101,23 @@ pub(crate) fn process_findings(facts: &MirrorFacts<'_>, unchecked: &mut Unchecke
         return Vec::from_iter(no_process(facts));
     }
 
-    // `check` has its own row for the group of the processes.
+    // The less thorough readiness check of `truemirror check` skips this, because that command
+    // reports separately if the processes' group cannot be read.
     if facts.situation.depth >= Depth::Lag {
         unchecked.known(PROCESSES, facts.destination.members.require());
     }
     path_findings(facts)
 }
 
-/// True if it is known that no process has the mirror.
+/// True if it is known that no running process is configured with the mirror.
 pub(crate) fn has_no_process(facts: &MirrorFacts<'_>) -> bool {
     if let Some(processes) = processes(facts) {
         return processes.is_empty();
     }
 
-    // A new cluster has no group coordinator yet, but a process would have recorded its mirror.
+    // The group could not be read, which is normal on a new cluster without a group coordinator.
+    // But a running process would have created truemirror's state topic and saved its mirror there,
+    // so look for that instead.
     match &facts.situation.pair {
         Some(pair) if !facts.is_local => {
             facts.destination.listing.is_known() && pair.local.plan.link == Link::NeverRan
@@ -148,7 +154,8 @@ pub(crate) fn await_mirroring(facts: &MirrorFacts<'_>) -> String {
         );
     }
 
-    // Kafka lists a dead process until its session times out, even across a broker restart.
+    // The process may in fact be dead. Kafka lists it as a group member until its session times
+    // out, even across a broker restart.
     format!(
         "check again in a minute. If truemirror at {} has stopped, status will say so by then",
         facts.destination.name()
@@ -199,7 +206,7 @@ fn path_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
 struct MirrorNetwork<'n> {
     mirror: &'n Arc<str>,
     cluster_names: BySide<&'n str>,
-    /// True if the source has responded during this inspection.
+    /// True if the source has responded during this readiness check.
     source_responds: bool,
 }
 
@@ -228,8 +235,8 @@ impl MirrorNetwork<'_> {
         findings
     }
 
-    /// `None` unless the target is a cluster or a broker of this mirror. A source that this
-    /// inspection cannot reach either has its own finding.
+    /// Describes `target` if it is a cluster or a broker of this mirror. It is also `None` for a
+    /// source that this readiness check cannot reach either, because that has its own finding.
     fn broker_in_words(&self, target: &Target) -> Option<String> {
         let BySide {
             source,
@@ -287,7 +294,7 @@ mod tests {
         let source_broker = |mirror: &str| Target::SourceBroker(mirror.into(), BrokerId(1));
         let destination_broker = || Target::DestinationBroker(BrokerId(1));
 
-        // The second column says whether the source responds to the inspection.
+        // The second column says whether the source responds to the readiness check.
         let cases = [
             (group(&["m"], listener("b")), true, Some(Blocker)),
             (group(&["other"], listener("b")), true, Some(ActionNeeded)),
@@ -320,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_is_blocked_if_two_processes_of_its_mirror_cannot_connect() {
+    fn a_switch_or_failover_is_blocked_if_two_processes_of_its_mirror_cannot_connect() {
         let cases = [
             (group(&["m"], listener("b")), true),
             (group(&["other"], listener("b")), false),

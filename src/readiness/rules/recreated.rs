@@ -39,7 +39,8 @@ pub(crate) fn recreated_findings(facts: &MirrorFacts<'_>, topics: &TopicNames) -
     findings
 }
 
-/// The finding while truemirror examines or replaces the old copies.
+/// Builds the finding for topics whose old copies on the destination truemirror is still examining
+/// or replacing.
 pub(crate) fn replacement_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Finding {
     let BySide {
         source,

@@ -29,7 +29,7 @@ const RESCUED_RECORDS: Check = Check {
     subject: "whether rescued records are waiting for a replay",
 };
 
-/// By rescue topic: the topic that had the records.
+/// Maps each rescue topic to the topic from which its records were removed.
 pub(crate) type RescuedTopics = BTreeMap<Arc<str>, Arc<str>>;
 
 struct RescueTopic {
@@ -39,7 +39,8 @@ struct RescueTopic {
     records: i64,
 }
 
-/// True while a repair saves records in this rescue topic. A replay must wait for its end.
+/// True while a repair is still saving records in this rescue topic, according to `record`, the
+/// original topic's entry in truemirror's state topic. A replay must wait until that is complete.
 fn is_being_written(rescue_topic: &str, record: &TopicValue) -> bool {
     record.recreating.is_some() && record.rescue_topic.as_deref() == Some(rescue_topic)
 }
@@ -99,7 +100,7 @@ pub(crate) fn rescue_findings(
     findings
 }
 
-/// The advice for a rescue topic whose replay would probably do harm.
+/// If a replay of this rescue topic would probably do harm, returns the advice to give instead.
 fn objection(facts: &MirrorFacts<'_>, rescue: &RescueTopic, replay: ReplayState) -> Option<String> {
     let RescueTopic { name, topic, .. } = rescue;
     if let Some(application) = application_of(topic) {

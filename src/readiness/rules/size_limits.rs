@@ -1,6 +1,7 @@
-//! The readiness rule for topics whose `retention.bytes` was raised by a switch or failover,
-//! because a mirrored log can be larger than its source. It tells the operator when the limit can
-//! be lowered again without losing records.
+//! The readiness rule for topics whose `retention.bytes` was raised by a switch or failover. A
+//! mirrored log can be larger than its source, because placeholder records (*fillers*) keep its
+//! offsets identical, so the original limit could delete records too early. The rule tells the
+//! operator when the limit can be lowered again without losing records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,8 +26,10 @@ const RAISED_LIMITS: Check = Check {
 
 pub(crate) type RaisedLimits = BTreeMap<Arc<str>, RaisedLimit>;
 
-/// The other cluster of a pair syncs a raised limit like any other config. So the limit must be
-/// lowered on the cluster that is active now, whichever site raised it.
+/// Returns the limits that this mirror has raised, for the topics that are now active on `side`.
+/// That can be the source: with mirrors in both directions, a raised limit is synced to the other
+/// cluster like any other config. So it must be lowered on the cluster that is active now,
+/// whichever site raised it.
 pub(crate) fn raised_limits(facts: &MirrorFacts<'_>, side: Side) -> RaisedLimits {
     let mut limits =
         facts
@@ -55,7 +58,7 @@ pub(crate) fn size_limit_findings(
 }
 
 fn findings_at(facts: &MirrorFacts<'_>, side: Side, unchecked: &mut Unchecked) -> Vec<Finding> {
-    // The note ends when the owner of the topic sets any other value.
+    // A limit is no longer reported once the topic's administrator has set any other value.
     let mut limits = raised_limits(facts, side);
     limits.retain(|name, limit| {
         unchecked.known_of(

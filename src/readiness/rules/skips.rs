@@ -15,7 +15,8 @@ use crate::facts::mirror::MirrorFacts;
 /// The maximum number of groups that get a command. The next report has the commands for the rest.
 const GROUPS_WITH_COMMAND: usize = 10;
 
-/// A group with more partitions gets a single command that reads a list of offsets.
+/// Up to this many partitions of a group get a command each. A group with more gets a single
+/// command that reads a list of offsets.
 const PARTITIONS_WITH_COMMAND: usize = 4;
 
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
 //! The readiness rule for partitions whose lag is growing because transactions arrive faster than
 //! they can be mirrored. Only the process that mirrors a partition measures this, so the input is
-//! the mirror's description from all processes.
+//! the description of the mirror's partitions, merged from all processes.
 
 use truemirror_domain::reasons::Code;
 use truemirror_wire::mirror_rpc::DescribedMirror;

@@ -25,10 +25,11 @@ const READERS: Check = Check {
     subject: "which groups need the records that the standby has deleted",
 };
 
-/// By partition: the first offsets of the source that the copy lacks.
+/// For each partition, the oldest offsets of the source that the destination no longer has.
 pub(crate) type MissingOffsets = BTreeMap<TopicPartition, Range<i64>>;
 
-/// A FAILED partition has a finding of its own.
+/// Returns the missing offsets. FAILED partitions are left out, because they have a finding of
+/// their own.
 pub(crate) fn missing_first_offsets(
     facts: &MirrorFacts<'_>,
     of_logs: &[ClusterDifference],
@@ -41,7 +42,8 @@ pub(crate) fn missing_first_offsets(
         .collect()
 }
 
-/// A blocker for the topics in which a group would skip records, and an action for the others.
+/// Returns a blocker for the topics in which a group would skip records, and an "action needed"
+/// finding for the others.
 pub(crate) fn standby_start_findings(
     facts: &MirrorFacts<'_>,
     of_logs: &[ClusterDifference],
@@ -58,7 +60,8 @@ pub(crate) fn standby_start_findings(
         .into_iter()
         .partition(|(name, _)| skipped_topics.binary_search(&name.topic).is_ok());
 
-    // The source deletes whole segments, so it can have records that nobody needs any more.
+    // The source deletes only whole segments, so it can still have records that are past its
+    // retention time. Nobody needs those on the standby.
     let has_expired =
         |name: &TopicPartition| facts.details.expired_starts.require(name) == Ok(&true);
     others.retain(|name, _| facts.may_have_been_writable(&name.topic) && !has_expired(name));
@@ -138,7 +141,8 @@ fn start_finding(
     let finding =
         |remedy| Finding::new(severity, Code::StandbyStartsLate, text, remedy).about(&topics);
 
-    // Until the partitions are mirroring, a repair may still replace the topic.
+    // Do not suggest deleting the topic until its partitions are mirroring. Before that, truemirror
+    // may still find it diverged and recreate it anyway.
     if !missing
         .keys()
         .all(|name| facts.state_of(name) == PartitionState::Mirroring)

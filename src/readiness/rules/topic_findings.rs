@@ -57,8 +57,9 @@ fn excluded_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Find
     Some(Finding::new(Note, Code::NotMirrored, text, remedy).about(topics))
 }
 
-/// The note about topics that only the other site's mirror selects, and whose direction is in
-/// neither state topic. Only that site knows whether they would move.
+/// Returns a finding for the topics that only the other site's configuration selects, and for which
+/// neither of truemirror's state topics says which cluster is active. Only that site knows whether
+/// a switch would move them.
 pub(crate) fn selected_only_there(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Option<Finding> {
     if facts.is_local {
         return None;
@@ -128,14 +129,15 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
         UnreadyCause::Refused(blocker) => {
             let severity = match blocker {
                 TopicBlocker::Loop(_) => Blocker,
-                // In a pair, these topics are active on the source, so a switch would have to move
-                // them.
+                // With mirrors in both directions, these topics are active on the source, so a
+                // switch would have to move them.
                 TopicBlocker::CopiedBy(_) | TopicBlocker::StoppedBy(_)
                     if facts.pairing.is_some() =>
                 {
                     Blocker
                 }
-                // A switch moves the other topics, and leaves these where they are.
+                // A switch of a one-way mirror moves the other topics, and leaves these where they
+                // are.
                 TopicBlocker::CopiedBy(_) | TopicBlocker::StoppedBy(_) => ActionNeeded,
             };
             let text = format!(
@@ -220,7 +222,8 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
     }
 }
 
-/// The finding for topics that exist only on the source, and that the pair does not mirror.
+/// Builds the finding for topics that exist only on the source, and that are not mirrored in either
+/// direction. The operator can start mirroring them or delete them.
 fn start_or_delete(facts: &MirrorFacts<'_>, text: String, topics: &[Arc<str>]) -> Finding {
     let start = match facts.pairing {
         Some(pairing) => pairing.start_step(facts.mirror, for_command(topics)),
@@ -243,7 +246,8 @@ fn start_or_delete(facts: &MirrorFacts<'_>, text: String, topics: &[Arc<str>]) -
             topic_command(facts, "switch", topics)
         ),
     };
-    // A switch must not leave behind a topic that a command has made active on the source.
+    // If an earlier switch or failover has made the topic active on the source, the next switch
+    // must not leave it behind, so this is a blocker.
     let is_active = topics
         .iter()
         .any(|name| facts.active_at_source.contains(name));

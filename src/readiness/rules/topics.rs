@@ -2,8 +2,8 @@
 //! replicates, it determines whether a switch would move it, and whether it has a problem. The
 //! other rules work from the resulting `TopicSurvey`.
 //!
-//! A topic's *record* is its entry in the state topic. For a pair, the *plan* says which of the two
-//! mirrors replicates each topic.
+//! A topic's *state record* is its entry in truemirror's internal state topic. A *pair* is two
+//! mirrors in opposite directions, and its *plan* says which of them replicates each topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,10 +33,12 @@ pub(crate) struct TopicSurvey {
     /// The topics that would move with a switch.
     pub(crate) moving: TopicNames,
     pub(crate) problems: BTreeMap<UnreadyCause, AffectedTopics>,
+    /// The selected topics that the source may be hiding from truemirror.
     pub(crate) hidden: HiddenTopics,
     /// The active topics of the source that this mirror of a pair does not select.
     pub(crate) excluded: Vec<Arc<str>>,
-    /// The topics that would move once their old copies are replaced. No rule compares their logs.
+    /// The topics that were recreated on the source. They would move once their old copies on the
+    /// destination are replaced. No rule compares their logs.
     pub(crate) recreated: TopicNames,
 }
 
@@ -53,8 +55,9 @@ impl TopicSurvey {
         &BTreeSet::from_iter(&self.moving) - &self.topics_with(|_| true)
     }
 
-    /// The topics whose original seems to be gone. The destination may have become active since the
-    /// snapshot, and a repair may be recreating the originals, so their state must be read again.
+    /// Returns the topics that seem to be deleted or recreated on the source. That may be expected:
+    /// a failover may have happened since the state topic's snapshot, and the opposite mirror may
+    /// be recreating the diverged source topics. So the caller must read their state again.
     pub(crate) fn without_original(&self) -> BTreeSet<&Arc<str>> {
         self.topics_with(|cause| {
             matches!(
@@ -116,7 +119,8 @@ pub(crate) fn survey_topics(facts: &MirrorFacts<'_>) -> TopicSurvey {
     let excluded = excluded_topics(facts);
     moving.retain(|name| excluded.binary_search(name).is_err());
 
-    // A hidden topic looks like a deleted one, and the remedy for that would delete its copy.
+    // A topic that truemirror may not describe looks like a deleted one. It must not be reported as
+    // deleted, because the remedy for that would delete the destination topic.
     let hidden = hidden_topics(facts);
     let explained = ended.union(&hidden.may_exist).cloned().collect();
     check_copies(facts, &moving, &explained, &mut problems);
@@ -124,7 +128,8 @@ pub(crate) fn survey_topics(facts: &MirrorFacts<'_>) -> TopicSurvey {
         problems.add(name, UnreadyCause::Ended.into());
     }
 
-    // Such a topic has no copy to check, but clients may use it at the source.
+    // A topic that exists only on the source, while that is the standby, has no copy to check. But
+    // clients may use it there, so it counts as moving.
     if let Some(only_at_source) = problems.by_cause.get(&UnreadyCause::OnlyAtStandby) {
         moving.extend(only_at_source.topics.iter().cloned());
     }
@@ -160,8 +165,9 @@ fn excluded_topics(facts: &MirrorFacts<'_>) -> Vec<Arc<str>> {
         .collect()
 }
 
-/// The selected topics of a pair that neither mirror replicates, as after the loss of a state
-/// topic. An unreachable source may have records of any age in them, so they count toward the loss.
+/// Returns the selected topics of a pair that neither mirror replicates, as happens after the loss
+/// of a state topic. An unreachable source may have unmirrored records of any age in them, so they
+/// count toward the potential data loss.
 fn topics_without_direction(facts: &MirrorFacts<'_>) -> impl Iterator<Item = Arc<str>> {
     let planned = facts.plan.into_iter().flat_map(|plan| &plan.topics);
     planned
@@ -196,7 +202,7 @@ fn apply_plan(
     }
 }
 
-/// The selected topics of the source that the mirror has no record of.
+/// Returns the selected topics of the source for which the mirror has no state record yet.
 fn new_topics(facts: &MirrorFacts<'_>, source: &Metadata) -> Vec<Arc<str>> {
     let selected = facts.situation.selector.selected(source).into_iter();
     selected
@@ -220,7 +226,8 @@ fn leave_out_refused(facts: &MirrorFacts<'_>, moving: &mut TopicNames, problems:
 }
 
 fn standing(facts: &MirrorFacts<'_>, name: &Arc<str>) -> Standing {
-    // In a pair, the plan says which of the two mirrors copies a topic.
+    // Look for a separate reverse mirror only for a one-way mirror. In a pair, the plan already
+    // says which of the two mirrors replicates a topic.
     let source_states = facts
         .situation
         .upstream
@@ -259,7 +266,8 @@ fn check_copies(
         facts.states.survivor(facts.mirror, facts.pairing, source)
     });
     for name in names.into_iter().filter(|name| !explained.contains(*name)) {
-        // The pair's record matters only for a topic that the source lacks.
+        // The opposite mirror's state record matters only for a topic that the source does not
+        // have.
         let pair_record = facts
             .source
             .lacks_topic(name)
@@ -300,8 +308,9 @@ fn check_copies(
     }
 }
 
-/// By topic. The mirror's coordinator sees these errors directly, and saves them in the state topic
-/// for the other processes.
+/// Returns, for each topic, why truemirror cannot create or configure it on the destination. The
+/// process that coordinates the mirror sees these errors directly, and saves them in the state
+/// topic for the other processes.
 fn preparation_errors(facts: &MirrorFacts<'_>) -> BTreeMap<Arc<str>, Reason> {
     let error_of = |subject: &Subject, detail: &str| {
         let topic = subject
@@ -325,7 +334,8 @@ fn preparation_errors(facts: &MirrorFacts<'_>) -> BTreeMap<Arc<str>, Reason> {
         .collect()
 }
 
-/// An extra line for a topic that may never be mirrored, because it might itself be a copy.
+/// Returns an extra line for the message about a topic that may never be mirrored, because it might
+/// itself have been mirrored from the destination.
 fn unknown_origin(facts: &MirrorFacts<'_>, name: &str) -> Option<String> {
     let selection = facts
         .situation
@@ -341,7 +351,8 @@ fn unknown_origin(facts: &MirrorFacts<'_>, name: &str) -> Option<String> {
     })
 }
 
-/// The topics that both clusters have lost or replaced, and whose stale state records remain.
+/// Returns the topics that were deleted or replaced on both clusters, and whose stale state records
+/// remain.
 fn ended_topics(facts: &MirrorFacts<'_>) -> TopicNames {
     let noted = facts.states.noted_topics(NoteKind::Ended, facts.mirror);
     let mut records = facts.states.topics(facts.mirror);

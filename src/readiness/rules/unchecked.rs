@@ -13,10 +13,10 @@ use crate::verdict::{Finding, Severity};
 /// What a rule looks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Check {
-    /// The severity if it cannot be checked: `Wait` for a rule that can block a switch, and
-    /// otherwise that of the rule's own finding.
+    /// The severity of the finding if the rule cannot be checked. It is `Wait` for a rule that can
+    /// block a switch, and otherwise the severity of the rule's own finding.
     pub(crate) severity: Severity,
-    /// Completes "truemirror could not check".
+    /// Completes the sentence "truemirror could not check ...".
     pub(crate) subject: &'static str,
 }
 
@@ -27,12 +27,13 @@ pub(crate) struct Unchecked {
 }
 
 impl Unchecked {
-    /// The result of a rule; `None`, with the failure recorded, if it needed an unknown fact.
+    /// Returns the result of a rule. If the rule needed a fact that could not be read, remembers
+    /// the cause and returns `None`.
     pub(crate) fn known<T>(&mut self, check: Check, result: Result<T, Unread>) -> Option<T> {
         result.map_err(|cause| self.add(check, None, cause)).ok()
     }
 
-    /// The same for a rule about one topic.
+    /// Like `known`, for a rule about one topic.
     pub(crate) fn known_of<T>(
         &mut self,
         check: Check,
@@ -60,8 +61,8 @@ impl Unchecked {
 
     pub(crate) fn add(&mut self, mut check: Check, topic: Option<&Arc<str>>, cause: Unread) {
         match cause {
-            // The fact is not read at this depth, or another finding says that its cluster is
-            // unreachable.
+            // Nothing to report: either this readiness check is not thorough enough to read the
+            // fact, or another finding says that its cluster is unreachable.
             Unread::NotAsked => return,
             // A denied request will not resolve itself by waiting.
             Unread::Blocked(_) if check.severity == Severity::Wait => {
@@ -77,7 +78,8 @@ impl Unchecked {
             .or_insert(cause);
     }
 
-    /// Leaves out the topics whose partitions one of the `known` findings reports as unavailable.
+    /// Returns one finding for each check that failed. It leaves out the topics whose partitions
+    /// one of the `known` findings already reports as unavailable.
     pub(crate) fn into_findings(self, known: &[Finding]) -> Vec<Finding> {
         let unavailable = known.iter().filter(|finding| finding.is(Code::NoLeader));
         let unavailable: BTreeSet<&str> = unavailable

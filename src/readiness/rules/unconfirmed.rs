@@ -19,7 +19,8 @@ const SHOWN_PARTITIONS: usize = 10;
 pub(crate) fn unconfirmed_offsets(facts: &MirrorFacts<'_>) -> Option<Finding> {
     let mut unconfirmed = BTreeMap::new();
 
-    // If the source is reachable, the mirroring process compares the offsets within seconds.
+    // For topics that are still mirrored, report the offsets only while the source is unreachable.
+    // Otherwise the mirroring process compares them within seconds.
     if facts.source.listing.is_unknown() {
         for (name, seen) in &facts.measured.observations {
             let offsets = seen.unconfirmed.filter(|_| seen.stop.is_none());

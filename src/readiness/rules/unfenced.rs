@@ -20,8 +20,10 @@ enum MissingFenceCause {
     UnnamedWriters,
     /// The topic has no ACL, on a cluster that may then allow everybody to write.
     NoAcl,
-    /// A fence could lock out an application that belongs on the destination.
+    /// No switch or failover has made the destination the standby for this topic, so a fence could
+    /// lock out an application that belongs there.
     NoCommand,
+    /// Nothing prevents the fence, but truemirror has not created it yet.
     NotApplied,
 }
 

@@ -1,5 +1,6 @@
-//! Works out which consumer groups, logs, configs and rescue topics the readiness rules need, so
-//! that each is read only once and checking a healthy mirror costs few requests.
+//! Works out which consumer groups, logs, configs and rescue topics (which hold the records that a
+//! repair has removed) the readiness rules need. Each is then read only once, and checking a
+//! healthy mirror costs few requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,13 +36,15 @@ pub(crate) enum WantedGroups {
     Named(BTreeSet<Arc<str>>),
 }
 
-/// Usually only the groups for which the state topic records a difference. The periodic check adds
-/// those that the offset sync has not found to be in sync.
+/// Returns the groups to read. These are usually only the groups for which truemirror's state topic
+/// records a difference between the clusters. The periodic background check adds those that the
+/// offset sync has not found to be in sync.
 pub(crate) fn wanted_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> WantedGroups {
     if !late_starts(facts, &survey.moving).is_empty() || !switched_topics(facts).is_empty() {
         return WantedGroups::All;
     }
-    // A failover from a dead cluster must not wait for any other read.
+    // Read no groups if the source is unreachable, so that a failover from a dead cluster is not
+    // delayed by further requests.
     if facts.source.listing.is_unknown() || survey.moving.is_empty() {
         return WantedGroups::Named(BTreeSet::new());
     }
@@ -65,12 +68,14 @@ pub(crate) fn wanted_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Wa
     WantedGroups::Named(groups)
 }
 
-/// True if the logs show that a copy lacks its first records, which any group may need.
+/// True if a destination log is missing its oldest records. Any group may still need them, so all
+/// groups must be read.
 pub(crate) fn needs_all_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> bool {
     !missing_first_offsets(facts, &log_differences(facts, &survey.moving)).is_empty()
 }
 
-/// The topics whose logs are needed on one cluster, once the groups are read.
+/// Returns the topics whose log offsets are needed on one cluster. Call it after the groups are
+/// read, because the result depends on them.
 pub(crate) fn wanted_logs(facts: &MirrorFacts<'_>, survey: &TopicSurvey, side: Side) -> TopicNames {
     let mut topics = compared_logs(facts, &survey.moving);
     topics.extend(
@@ -87,7 +92,8 @@ pub(crate) fn wanted_logs(facts: &MirrorFacts<'_>, survey: &TopicSurvey, side: S
     topics
 }
 
-/// If the potential loss is not requested, only the logs of topics that may differ are needed.
+/// Returns the `moving` topics whose logs are compared. That is all of them if the potential data
+/// loss is requested, and otherwise only those that may differ.
 fn compared_logs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> TopicNames {
     if facts.situation.depth >= Depth::Lag {
         return moving.clone();

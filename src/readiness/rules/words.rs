@@ -51,8 +51,8 @@ pub(crate) fn topics_of<'p>(
     Vec::from_iter(topics)
 }
 
-/// The command line that shows the partitions of the mirror. For a pair, `describe` finds the
-/// active direction automatically.
+/// The command line that shows the partitions of the mirror. With mirrors in both directions it
+/// needs no `--mirror`, because `describe` finds the active direction automatically.
 pub(crate) fn describe_command(facts: &MirrorFacts<'_>) -> String {
     match facts.pairing {
         Some(_) => "truemirror describe".to_owned(),

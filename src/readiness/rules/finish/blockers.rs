@@ -1,6 +1,7 @@
 //! The checks that apply only to `truemirror finish`, which permanently ends mirroring after a
-//! migration. It is blocked, for example, while an older truemirror version is running, a topic is
-//! not writable on its active cluster, or rescued records still await a replay.
+//! migration. It is blocked, for example, while an older truemirror version is running or a topic
+//! is not writable on its active cluster. It is also blocked while records that a repair saved from
+//! a diverged standby have not been sent to the active cluster.
 
 use std::sync::Arc;
 
@@ -99,8 +100,9 @@ fn older_version(facts: &MirrorFacts<'_>, side: Side) -> Option<Finding> {
     ))
 }
 
-/// Blocks only if the cluster is unreachable: a principal that may not read ACLs cannot have set a
-/// write fence either.
+/// Returns a blocker if the ACLs of an unreachable cluster could not be checked for truemirror's
+/// own denial of Write (the *write fence*). A missing permission does not block: if truemirror may
+/// not read ACLs, it cannot have created the fence either.
 fn unread_acls(facts: &MirrorFacts<'_>, side: Side, due: &Finished) -> Option<Finding> {
     let active = facts.cluster(side);
     let Seen::Unknown(cause @ Unread::Unreachable(_)) = &active.access else {
@@ -119,7 +121,8 @@ fn unread_acls(facts: &MirrorFacts<'_>, side: Side, due: &Finished) -> Option<Fi
     )
 }
 
-/// The topics that are to stay on this cluster, and that applications cannot write to there.
+/// Returns blockers for the topics that are to stay on this cluster, but that applications cannot
+/// write to there.
 fn unwritable_topics(facts: &MirrorFacts<'_>, side: Side, due: &Finished) -> Vec<Finding> {
     let active = facts.cluster(side);
     let acls = active

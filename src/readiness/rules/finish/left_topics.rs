@@ -13,7 +13,8 @@ use truemirror_domain::topics::desired::may_be_mirrored;
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
-/// The operator must decide about each of these topics, so the list is longer than usual.
+/// The maximum number of topics in a warning. The operator must decide about each of them, so the
+/// list is longer than usual.
 const LISTED_TOPICS: usize = 200;
 
 pub(crate) fn left_topic_warnings(facts: &MirrorFacts<'_>, finished: &Finished) -> Vec<Finding> {
@@ -22,7 +23,9 @@ pub(crate) fn left_topic_warnings(facts: &MirrorFacts<'_>, finished: &Finished) 
         return Vec::new();
     }
 
-    // In a pair, the cluster for new topics changes only with the switch of all topics.
+    // Work out which cluster is the old one. With mirrors in both directions, both clusters can
+    // have active topics. The old one is then the cluster that is active for new topics, because
+    // that changes only when all topics are switched.
     let has_topics = BySide::from_fn(|side| finished.active_on(side).next().is_some());
     let old = match (has_topics.source, has_topics.destination, facts.plan) {
         (true, false, None) => return Vec::new(),

@@ -1,9 +1,9 @@
-//! Generates the cleanup script that `truemirror finish` prints after a migration. The script
-//! removes the topics, groups and ACLs that truemirror has left on both clusters. Nothing is
-//! removed here.
+//! Generates the cleanup script that `truemirror finish` prints when it has permanently ended
+//! mirroring after a migration. The script removes the topics, groups and ACLs that truemirror has
+//! left on both clusters. Nothing is removed here.
 //!
-//! The order matters. A process without its state topic would start mirroring again, so the
-//! processes are stopped first, and the ACLs that they need are removed last.
+//! The order matters. A process without its internal state topic would start mirroring again, so
+//! the processes are stopped first, and the ACLs that they need are removed last.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl Script {
         self.paragraphs.push(commented(text));
     }
 
-    /// Adds nothing if there are no commands.
+    /// Adds `commands` under the comment `text`, or nothing if there are no commands.
     fn step(&mut self, text: &str, commands: Vec<String>) {
         if !commands.is_empty() {
             self.paragraphs
@@ -181,8 +181,8 @@ fn add_rescue_topics(
     }
 }
 
-/// The `retention.bytes` limits that either site has raised for the topics that stay on this
-/// cluster.
+/// Returns the `retention.bytes` limits that a switch or failover at either site has raised, for
+/// the topics that stay on this cluster.
 pub(crate) fn finished_limits(
     facts: &MirrorFacts<'_>,
     finished: &Finished,
@@ -203,8 +203,9 @@ pub(crate) fn finished_limits(
     limits
 }
 
-/// Only the topic's owner can tell when the limit may be lowered again, because truemirror no
-/// longer monitors it. A limit that could not be read may still be raised.
+/// Adds a reminder to lower each raised `retention.bytes`. It is only a comment in the script:
+/// truemirror no longer monitors the topic, so only its administrator can tell when lowering is
+/// safe. A limit that could not be read may still be raised, so it gets the reminder too.
 fn add_raised_limits(facts: &MirrorFacts<'_>, script: &mut Script, finished: &Finished) {
     for side in Side::BOTH {
         let active = facts.cluster(side);
@@ -225,7 +226,7 @@ fn add_raised_limits(facts: &MirrorFacts<'_>, script: &mut Script, finished: &Fi
     }
 }
 
-/// The steps that remove truemirror itself from each cluster that no other mirror needs.
+/// Adds the steps that remove truemirror itself from each cluster that no other mirror needs.
 fn add_removal(facts: &MirrorFacts<'_>, script: &mut Script) {
     let needed_by = BySide::from_fn(|side| mirrors_that_need(facts, side));
     if let Some(others) = &needed_by.destination {
@@ -275,7 +276,8 @@ fn add_removal(facts: &MirrorFacts<'_>, script: &mut Script) {
     }
 }
 
-/// The unfinished mirrors that need truemirror's state or ACLs on a cluster, in words.
+/// Names the mirrors that `truemirror finish` has not ended, and that therefore still need
+/// truemirror's state topic or ACLs on a cluster. `None` if there are none.
 fn mirrors_that_need(facts: &MirrorFacts<'_>, side: Side) -> Option<String> {
     let cluster_id = facts.cluster(side).cluster_id.clone().unwrap_or_default();
     let has_state_topic = facts

@@ -1,6 +1,9 @@
 //! Builds the report for `truemirror finish`, which permanently ends mirroring after a migration:
-//! which cluster keeps each topic, what blocks the command, and what is left to clean up. The
-//! server records the finish; these rules only evaluate it.
+//! which cluster keeps each topic, what blocks the command, and what is left to clean up. These
+//! rules only evaluate the command; the server carries it out.
+//!
+//! A *verdict* is the regular readiness report of one mirror, and a *pair* is two mirrors in
+//! opposite directions.
 
 mod blockers;
 mod left_topics;
@@ -50,7 +53,8 @@ pub(crate) fn finish_report(
     if !report.is_recorded {
         sort_findings(facts, verdicts, scope, &mut report);
 
-        // A finding of the verdict has more details than a blocker with the same code.
+        // If a verdict has already reported a blocker with the same code, keep that one, because it
+        // has more details.
         let mut own = finish_findings(facts, &finished);
         own.retain(|own| {
             own.is(Code::NotChecked) || report.blockers.iter().all(|known| known.code != own.code)
@@ -65,15 +69,15 @@ pub(crate) fn finish_report(
     FinishReport { finished, ..report }
 }
 
-/// Adds the findings about the selected topics as blockers or warnings.
+/// Adds the verdicts' findings about the selected topics to the report, as blockers or warnings.
 fn sort_findings(
     facts: &MirrorFacts<'_>,
     mut verdicts: Vec<Verdict>,
     scope: &FinishScope,
     report: &mut FinishReport,
 ) {
-    // The opposite mirror keeps running if it does not name this one as its pair, so ignore its
-    // findings.
+    // If the opposite mirror does not name this one as its pair, the command does not end it, so
+    // its findings are ignored.
     verdicts.retain(|verdict| verdict.is_local || facts.link() != Some(Link::OneSided));
     let mut findings: Vec<_> = verdicts
         .into_iter()
@@ -96,8 +100,9 @@ fn sort_findings(
     }
 }
 
-/// A log that could not be checked blocks a pair, because a forgotten producer may have written to
-/// it.
+/// Decides whether a finding blocks the command, is a warning or is omitted. For a pair, a log that
+/// could not be checked is a blocker, because a forgotten producer may have written to it. That
+/// does not apply if the operator has accepted this risk.
 fn effect_on_finish(facts: &MirrorFacts<'_>, finding: &Finding) -> InFinish {
     let is_accepted = |topic: &String| {
         facts
@@ -116,7 +121,8 @@ fn effect_on_finish(facts: &MirrorFacts<'_>, finding: &Finding) -> InFinish {
     }
 }
 
-/// The selected topics with their active clusters, including those that are finished already.
+/// Returns the selected topics with their active clusters, including the topics that an earlier
+/// `truemirror finish` has ended.
 pub(crate) fn topics_to_finish(
     facts: &MirrorFacts<'_>,
     scope: &FinishScope,
@@ -154,8 +160,8 @@ pub(crate) fn topics_to_finish(
     }
 }
 
-/// The active side of a stopped topic. Without a pair, a separate reverse mirror may have moved it
-/// back.
+/// Returns the active side of a topic whose mirroring was stopped. That is the destination, unless
+/// this is a one-way mirror and a separate reverse mirror has moved the topic back.
 fn side_of_stopped(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> Side {
     let cluster_id = facts.destination.cluster_id.clone();
     let upstream = &facts.situation.upstream;

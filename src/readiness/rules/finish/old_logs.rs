@@ -20,13 +20,14 @@ use crate::rules::clusters::unreachable_after_move;
 use crate::rules::words::in_words;
 use crate::verdict::{Finding, Severity};
 
-/// The cluster that applications have left, or may have left. They have never used the
-/// destination of a one-way mirror before its switch.
+/// Returns the old cluster of a topic, which applications have left or may have left. `None` for a
+/// one-way mirror whose source is still active, because applications have never used its
+/// destination.
 fn old_side(facts: &MirrorFacts<'_>, active: Side) -> Option<Side> {
     (facts.pairing.is_some() || active == Side::Destination).then_some(active.other())
 }
 
-/// The topics whose end offsets on the old cluster are unknown, each with the cause. A
+/// Returns the topics whose end offsets on the old cluster are unknown, each with the cause. A
 /// deleted topic has no partitions, so it is never among them.
 pub(crate) fn unread_old_logs(
     facts: &MirrorFacts<'_>,
@@ -46,7 +47,8 @@ pub(crate) fn unread_old_logs(
 pub(crate) fn old_log_findings(facts: &MirrorFacts<'_>, due: &Finished) -> Vec<Finding> {
     let mut findings = Vec::from_iter(unread_finding(facts, due));
 
-    // The reverse mirror of a pair appends there too, and its verdict reports other producers.
+    // With a mirror in the opposite direction, the old cluster's logs grow anyway because that
+    // mirror appends to them. Its own readiness report names any other producer.
     if facts.pairing.is_some() {
         return findings;
     }
@@ -74,7 +76,8 @@ pub(crate) fn old_log_findings(facts: &MirrorFacts<'_>, due: &Finished) -> Vec<F
         );
     }
 
-    // An operator may have dealt with these records long ago.
+    // The watch on these topics has ended. An operator may have dealt with their records long ago,
+    // so they do not block the command.
     if !unwatched.is_empty() {
         let text = format!(
             "{}: {old} has records beyond the offset at which mirroring stopped",
@@ -102,7 +105,8 @@ fn unread_finding(facts: &MirrorFacts<'_>, due: &Finished) -> Option<Finding> {
         in_words(&topics),
         unread.values().next()?
     );
-    // One command names all topics, because a broker that is gone can affect all of them.
+    // The command names all topics instead of the usual first few, because a single lost broker can
+    // affect all of them.
     let remedy = format!(
         "start the brokers that host these partitions, and try again\n\
          or accept that they may have records that were not mirrored: truemirror recover \
@@ -117,7 +121,8 @@ fn watch_of(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> Option<SourceWatch> {
     facts.states.topic(facts.mirror, topic)?.source_watch
 }
 
-/// Looks at each partition that could be read. [`unread_old_logs`] has the others.
+/// True if a partition on the old cluster has records that have not been reported yet. Only the
+/// partitions that could be read count; [`unread_old_logs`] reports the others.
 fn has_late_writes(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
     let watch = watch_of(facts, topic);
     facts.source.listed_partitions(topic).iter().any(|name| {
@@ -128,8 +133,9 @@ fn has_late_writes(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
     })
 }
 
-/// The offset below which the old cluster has no unreported record. `None` for a topic that was
-/// only deselected, and never switched or failed over.
+/// Returns the offset up to which the old cluster's records are accounted for: they were mirrored,
+/// or already reported as late writes. `None` for a topic that was only deselected, and never
+/// switched or failed over.
 fn checked_end(
     facts: &MirrorFacts<'_>,
     name: &TopicPartition,
@@ -150,7 +156,7 @@ fn checked_end(
         );
     }
 
-    // All records of a new partition or of a recreated topic are late.
+    // All records of a new partition or of a recreated topic are late writes.
     let is_same_topic = !is_gone(watch.topic_id, facts.source.topic_id(&name.topic));
     let watched = usize::try_from(name.partition)
         .ok()

@@ -16,12 +16,15 @@ use crate::rules::rescue_topics::RescuedTopics;
 
 /// The rescue topics on one cluster.
 pub(crate) struct NeededRecords {
-    /// The records that are neither replayed nor dismissed; `None` if that is unknown.
+    /// For each rescue topic, the number of records that have neither been sent to the active
+    /// cluster with `truemirror replay` nor been dismissed by an operator; `None` if that is
+    /// unknown.
     pub(crate) by_rescue_topic: BTreeMap<Arc<str>, Option<u64>>,
 }
 
 impl NeededRecords {
-    /// A rescue topic that could not be read counts as waiting.
+    /// Returns the rescue topics whose records may still be needed, including those that could not
+    /// be read.
     pub(crate) fn waiting(&self) -> Vec<Arc<str>> {
         let waiting = self
             .by_rescue_topic

@@ -33,7 +33,7 @@ fn finish(facts: &MirrorFacts<'_>, _: &TopicSurvey) -> Vec<Finding> {
 }
 
 #[test]
-fn finish_reports_late_writes_unreadable_logs_and_topics_left_behind() {
+fn the_finish_command_reports_late_writes_unreadable_logs_and_topics_left_behind() {
     let cases: &[Case] = &[
         ("no late writes", |_| {}, &[]),
         (

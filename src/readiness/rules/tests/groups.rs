@@ -207,7 +207,8 @@ fn the_final_check_blocks_a_switch_if_a_group_would_skip_or_cannot_be_read() {
     assert_cases(Scene::healthy, last_look, cases);
 }
 
-/// `orders` has moved, and `billing` stays on `east` for `invoices`.
+/// The topic `orders` has been switched to `west`. The group `billing` stays on `east`, because it
+/// also consumes `invoices` there.
 fn between_switches() -> Scene {
     let mut scene = Scene::switched();
     scene.active.source.insert("invoices".into());

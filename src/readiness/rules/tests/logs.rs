@@ -74,7 +74,7 @@ fn the_initial_sync_completes_at_the_sources_initial_or_current_end_offset() {
 }
 
 #[test]
-fn only_a_client_record_in_a_mirroring_partition_counts_as_a_foreign_write() {
+fn a_write_to_the_standby_is_reported_only_for_a_client_record_in_a_mirroring_partition() {
     let cases: &[Case] = &[
         ("a record of a client", |_| {}, &["obstacle foreign-writer"]),
         (
@@ -319,7 +319,7 @@ fn set_replay(scene: &mut Scene, replay: Result<ReplayState, Unread>) {
 }
 
 #[test]
-fn rescued_records_need_action_until_they_are_known_to_be_replayed() {
+fn records_saved_by_a_repair_need_action_until_they_are_sent_to_the_active_cluster() {
     let cases: &[Case] = &[
         (
             "not replayed",

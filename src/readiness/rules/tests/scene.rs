@@ -1,6 +1,6 @@
 //! The fixture for the tests of the readiness rules. A `Scene` holds the facts of a healthy one-way
-//! mirror from `east` to `west`, which a test modifies before it applies the rules. A *note* is an
-//! entry in the state topic.
+//! mirror from `east` to `west`, which a test modifies before it applies the rules. A `Note` is an
+//! entry in truemirror's internal state topic.
 #![cfg(test)]
 
 use std::collections::BTreeMap;
@@ -53,10 +53,12 @@ topics.include = ["orders"]
 topics.exclude = ["audit"]
 "#;
 
-/// A description, a change, and the severity and code of each finding.
+/// One test case: a description, a change to the scene, and the severity and code of each expected
+/// finding.
 pub(super) type Case = (&'static str, fn(&mut Scene), &'static [&'static str]);
 
-/// `orders` has one partition with 100 records, of which the group `billing` has read 40.
+/// Initially the topic `orders` has one partition with 100 records, of which the group `billing`
+/// has read 40.
 pub(super) struct Scene {
     pub(super) setup: Setup,
     pub(super) clusters: BySide<ClusterFacts>,
@@ -176,7 +178,7 @@ impl Scene {
         scene
     }
 
-    /// The same mirror after a switch of `orders`.
+    /// The healthy mirror after a switch has moved `orders` to `west`.
     pub(super) fn switched() -> Self {
         let mut scene = Self::healthy();
         scene.active = scene.active.reversed();
@@ -208,7 +210,7 @@ impl Scene {
         &mut Arc::make_mut(listing).topics
     }
 
-    /// Also adds partitions to a topic that exists.
+    /// Adds a topic to a cluster's metadata, or changes the number of partitions if it exists.
     pub(super) fn add_topic(
         &mut self,
         side: Side,

@@ -19,7 +19,7 @@ fn with_shared_address() -> Scene {
 }
 
 #[test]
-fn a_standby_that_consumers_can_read_needs_action() {
+fn with_a_shared_address_a_standby_that_consumers_can_read_needs_action() {
     let cases: &[Case] = &[
         ("no deny ACL", |_| {}, &["task not-fenced"]),
         (
@@ -50,7 +50,7 @@ fn a_standby_that_consumers_can_read_needs_action() {
 }
 
 #[test]
-fn producer_ids_that_may_overlap_need_action_but_block_nothing() {
+fn producer_ids_that_may_collide_between_clusters_need_action_but_block_no_switch() {
     let cases: &[Case] = &[(
         "no proof of the margin",
         |scene| scene.note_lasting(Kind::ProducerIds, None, Some("m")),

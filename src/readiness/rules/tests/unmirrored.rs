@@ -1,6 +1,6 @@
 //! Tests for the readiness rules about topics that were deleted or recreated on the source, and
-//! about standby topics without a write fence. Each case changes the facts (the `Scene`) of a
-//! healthy mirror, and lists the expected findings as "severity code".
+//! about standby topics without the ACLs that deny writes (the *write fence*). Each case changes
+//! the facts (the `Scene`) of a healthy mirror, and lists the expected findings as "severity code".
 #![cfg(test)]
 
 use truemirror_domain::access::authorizer::example_rules;
@@ -56,7 +56,7 @@ fn want_fence(scene: &mut Scene, acls: &str) {
 }
 
 #[test]
-fn a_recreated_topic_is_a_blocker_only_if_its_replacement_needs_approval() {
+fn a_recreated_topic_blocks_a_switch_only_if_replacing_its_old_copy_needs_approval() {
     let cases: &[Case] = &[
         (
             "a deleted topic",
