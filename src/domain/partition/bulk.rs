@@ -93,9 +93,7 @@ pub enum Gate {
     /// Batches within these bounds, with fillers for the holes before them.
     Bulk(Bounds),
     /// Only the batch or the control record at `offset`. It rolls the segment.
-    Closing {
-        offset: i64,
-    },
+    Closing { offset: i64 },
 }
 
 /// What a partition is doing, as far as it matters to a bulk fill.

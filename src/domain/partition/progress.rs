@@ -24,7 +24,9 @@ pub struct Progress<T> {
 /// A change that should be logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProgressChange<T> {
-    Stalled { since: T },
+    Stalled {
+        since: T,
+    },
     /// A stalled partition has advanced again, or no longer waits.
     GoesOn,
 }

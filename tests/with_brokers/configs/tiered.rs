@@ -62,7 +62,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_tiered_topic_stays_mirrored_through_record_deletion_a_switchover_and_a_failback() {
+    async fn a_tiered_topic_stays_mirrored_through_record_deletion_a_switch_and_a_failback() {
         let remote = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let (a, b) = &tokio::join!(
             KafkaCluster::start(tiered_broker("tiered-a", remote[0].path())),

@@ -758,7 +758,7 @@ async fn check_reports_topics_that_cannot_be_mirrored_and_identical_clusters() {
 }
 
 #[tokio::test]
-async fn check_reports_how_many_offsets_need_padding_when_a_source_log_starts_above_0() {
+async fn check_reports_how_many_offsets_need_filler_records_when_a_source_log_starts_above_0() {
     let (source, destination) = shared_pair().await;
     let prefix = unique("begins");
     let trimmed = format!("{prefix}-trimmed");

@@ -138,7 +138,7 @@ async fn failing_over_to_a_diverged_standby_keeps_the_records_that_clients_wrote
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replay_resends_backed_up_records_only_if_they_are_no_longer_in_their_topic() {
+async fn replay_sends_rescued_records_only_if_they_are_no_longer_in_their_topic() {
     for expired in [0, 4] {
         let mut pair = Pair::start("rescued-early", &[]).await;
         produce(pair.b, &pair.topic, 0, &records(2, 10)).await;
@@ -202,7 +202,7 @@ async fn a_failover_authorizes_removing_the_unmirrored_records_but_not_ones_writ
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switchover_is_blocked_while_a_group_needs_old_records_that_the_standby_lacks() {
+async fn a_switch_is_blocked_while_a_group_needs_old_records_that_the_standby_lacks() {
     let mut pair = Pair::start("late-standby", &[]).await;
     let topic = pair.topic.clone();
     let group = unique("billing");
@@ -245,7 +245,8 @@ async fn a_switchover_is_blocked_while_a_group_needs_old_records_that_the_standb
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unmirrored_records_that_expire_before_they_are_backed_up_are_reported_as_lost() {
+async fn unmirrored_records_that_expire_before_they_are_saved_to_a_rescue_topic_are_reported_as_lost()
+ {
     let mut pair = Pair::start("expired", &[]).await;
     pair.cut_off_a().await;
     produce(pair.a, &pair.topic, 0, &records(2, 10)).await;
@@ -298,7 +299,7 @@ async fn status_never_suggests_deleting_partitions_or_topics_that_were_not_mirro
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retention_bytes_is_raised_after_a_switchover_while_padding_records_inflate_the_copy() {
+async fn retention_bytes_is_raised_after_a_switch_while_filler_records_inflate_the_copy() {
     const LIMIT: &str = "20000";
     let mut pair = Pair::start("oversized", &[("retention.bytes", LIMIT)]).await;
     let topic = pair.topic.clone();
@@ -413,7 +414,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_backup_of_diverged_records_is_limited_in_size_until_their_removal_is_approved() {
+    async fn the_rescue_of_diverged_records_is_limited_in_size_until_their_removal_is_approved() {
         let mut pair = Pair::start("rescue-limit", &[]).await;
         let half_megabytes = vec![TestRecord::new("k", &"v".repeat(500_000)); 100];
         for _ in 0..22 {

@@ -454,7 +454,7 @@ async fn a_topic_that_could_not_be_mirrored_from_scratch_is_not_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_whose_log_starts_above_0_is_recreated_with_the_earlier_offsets_padded() {
+async fn a_topic_whose_log_starts_above_0_is_recreated_with_the_earlier_offsets_filled() {
     let (source, destination) = shared_pair().await;
     let topic = unique("begins");
     source.create_topic(&topic, 2, 1, &[]).await;

@@ -327,7 +327,8 @@ fn refuse_large_batches(frame: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_small_diverged_records_are_backed_up_although_a_topic_policy_limits_batch_size() {
+async fn many_small_diverged_records_are_saved_to_a_rescue_topic_although_a_topic_policy_limits_batch_size()
+ {
     const CREATE_TOPICS: i16 = 19;
     const COUNT: usize = 15_000;
     let lent = proxied_pair().await;

@@ -136,7 +136,7 @@ async fn ended_mirror(source: &KafkaCluster, destination: &KafkaCluster, topic: 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn resending_backed_up_records_works_with_the_documented_acls_and_clears_the_status_notice() {
+async fn replaying_rescued_records_works_with_the_documented_acls_and_clears_the_status_notice() {
     let lent = acls::guarded_pair().await;
     // Only the active cluster requires authentication.
     let (active, standby) = (lent.destination, lent.source);
@@ -252,7 +252,7 @@ async fn resending_backed_up_records_works_with_the_documented_acls_and_clears_t
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_backed_up_record_is_resent_once_despite_a_rejection_a_kill_and_a_concurrent_run() {
+async fn each_rescued_record_is_replayed_once_despite_a_rejection_a_kill_and_a_concurrent_run() {
     let lent = proxied_pair().await;
     let (active, standby) = (lent.source, lent.destination);
     let topic = unique("replay");
@@ -316,7 +316,7 @@ async fn each_backed_up_record_is_resent_once_despite_a_rejection_a_kill_and_a_c
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn resending_backed_up_records_keeps_a_keys_newer_value_or_reports_the_concurrent_write() {
+async fn replaying_rescued_records_keeps_a_keys_newer_value_or_reports_the_concurrent_write() {
     let lent = proxied_pair().await;
     let (old, active) = (lent.source, lent.destination);
     let topic = unique("replay");
@@ -460,7 +460,8 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn records_lost_in_a_failover_while_a_backup_is_being_resent_must_be_resent_before_the_rest() {
+    async fn records_lost_in_a_failover_while_a_rescue_topic_is_being_replayed_must_be_replayed_before_the_rest()
+     {
         let lent = proxied_pair().await;
         let (a, b) = (lent.source, lent.destination);
         let topic = unique("replay");
@@ -510,7 +511,8 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn keys_updated_since_a_failover_are_not_resent_from_a_backup_even_after_a_switch_back() {
+    async fn keys_updated_since_a_failover_are_not_replayed_from_a_rescue_topic_even_after_a_switch_back()
+     {
         let lent = proxied_pair().await;
         let (a, b) = (lent.source, lent.destination);
         let topic = unique("replay");
@@ -553,7 +555,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn resent_records_that_are_lost_in_another_failover_are_resent_again() {
+    async fn replayed_records_that_are_lost_in_another_failover_are_replayed_again() {
         let lent = proxied_pair().await;
         let (a, b) = (lent.source, lent.destination);
         let topic = unique("replay");
@@ -579,7 +581,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn resending_backed_up_records_fails_if_a_switchover_intervenes_and_stays_pending() {
+    async fn replaying_rescued_records_fails_if_a_switch_intervenes_and_stays_pending() {
         let lent = proxied_pair().await;
         let (old, new) = (lent.source, lent.destination);
 
@@ -618,7 +620,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn resending_a_backup_resumes_after_a_switchover_of_a_prefixed_topic_once_confirmed() {
+    async fn replaying_a_backup_resumes_after_a_switch_of_a_prefixed_topic_once_confirmed() {
         let lent = proxied_pair().await;
         let (old, new) = (lent.source, lent.destination);
         let topic = unique("replay");

@@ -63,7 +63,7 @@ impl Rescue {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backed_up_records_older_than_the_retention_are_resent_only_after_it_is_raised() {
+async fn rescued_records_older_than_the_retention_are_replayed_only_after_it_is_raised() {
     let (active, standby) = shared_pair().await;
     let mut lost = timed(records(1, 10));
     lost[7].timestamp = Some(1_700_000_000_000);
@@ -81,7 +81,7 @@ async fn backed_up_records_older_than_the_retention_are_resent_only_after_it_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_advises_against_resending_backed_up_records_that_clients_have_produced_again() {
+async fn status_advises_against_replaying_rescued_records_that_clients_have_produced_again() {
     let (active, standby) = shared_pair().await;
     let mut rescue = Rescue::of(active, standby, &timed(records(1, 30))).await;
     rescue.wait_for_status("truemirror replay").await;
@@ -113,7 +113,7 @@ mod long {
     use crate::support::kafka::ClusterOptions;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn resending_backed_up_records_survives_throttling_longer_than_the_transaction_timeout() {
+    async fn replaying_rescued_records_survives_throttling_longer_than_the_transaction_timeout() {
         let options = ClusterOptions::new("replay-limits")
             .with("transaction.max.timeout.ms", "6000")
             .with(
@@ -144,7 +144,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn no_backed_up_record_is_resent_twice_after_the_topic_that_tracks_progress_is_lost() {
+    async fn no_rescued_record_is_replayed_twice_after_the_topic_that_tracks_progress_is_lost() {
         let active = &KafkaCluster::start(ClusterOptions::new("replay-journal")).await;
         let (_, standby) = shared_pair().await;
         let lost = timed([records(1, 10), vec![incompressible("k", 200_000)]].concat());

@@ -82,7 +82,8 @@ fn recreating(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn diverged_records_are_backed_up_and_survive_the_deletion_of_their_topic_and_a_crash() {
+async fn diverged_records_are_saved_to_a_rescue_topic_and_survive_the_deletion_of_their_topic_and_a_crash()
+ {
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -162,7 +163,7 @@ async fn diverged_records_are_backed_up_and_survive_the_deletion_of_their_topic_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_backup_topic_is_created_if_no_record_has_diverged_or_backups_are_disabled() {
+async fn no_rescue_topic_is_created_if_no_record_has_diverged_or_rescue_is_disabled() {
     let (source, destination) = shared_pair().await;
     for (more, written) in [("", 0), ("rescue = false\n", 5)] {
         let topic = unique("no-rescue");

@@ -181,7 +181,7 @@ async fn a_remirrored_topic_diverges_once_the_source_writes_at_the_offset_of_the
 /// The new source removes some or all of the offsets at which the old source has records of its
 /// own.
 #[tokio::test(flavor = "multi_thread")]
-async fn failback_backs_up_only_unmirrored_records_even_after_retention_on_the_new_source() {
+async fn failback_rescues_only_unmirrored_records_even_after_retention_on_the_new_source() {
     let (a, b) = shared_pair().await;
     for new_start in [12, 30] {
         let topic = unique("late-way-back");

@@ -140,7 +140,7 @@ async fn a_failover_waits_for_a_recently_reachable_source_and_reports_the_missin
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switchover_is_rejected_when_not_ready_and_a_failover_when_it_would_exceed_max_loss() {
+async fn a_switch_is_rejected_when_not_ready_and_a_failover_when_it_would_exceed_max_loss() {
     let (source, destination) = shared_pair().await;
     let topic = unique("guarded");
     source.create_topic(&topic, 1, 1, &[]).await;

@@ -57,7 +57,7 @@ async fn batches_are_not_merged_in_share_group_topics_or_excluded_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_share_group_without_lag_is_synced_to_the_log_end_and_switchover_reports_redeliveries() {
+async fn a_share_group_without_lag_is_synced_to_the_log_end_and_switch_reports_redeliveries() {
     let lent = plain_pair().await;
     let source = lent.source;
     let destination = lent.destination;

@@ -189,7 +189,7 @@ async fn an_output_topic_that_delays_offset_sync_beyond_max_wait_is_reported_unt
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switchover_syncs_the_final_consumer_offset_and_the_log_start_offset() {
+async fn a_switch_syncs_the_final_consumer_offset_and_the_log_start_offset() {
     let mut billing = Billing::start("switched", "interval = '200ms'\nmax_wait = '1h'").await;
     billing.commit(40).await;
     trim(billing.source, &billing.orders, 40).await;

@@ -329,7 +329,8 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_steps_that_status_prints_recover_records_written_to_the_old_cluster_after_migration() {
+    async fn the_steps_that_status_prints_recover_records_written_to_the_old_cluster_after_migration()
+     {
         let mut migration = Box::pin(Migration::start()).await;
         migration.set_up(&mut Page::read(PAGE)).await;
         for application in &mut migration.applications {

@@ -33,7 +33,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_shared_bootstrap_address_and_read_deny_acls_follow_a_switchover_and_a_failover() {
+    async fn the_shared_bootstrap_address_and_read_deny_acls_follow_a_switch_and_a_failover() {
         let pair = &mut SecuredPair::start().await;
         Box::pin(set_up(pair)).await;
         let SecuredPair {

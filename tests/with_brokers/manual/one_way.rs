@@ -115,7 +115,7 @@ async fn fail_over_and_fail_back(lent: &LentPair, policy: impl FnOnce(String) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failback_backs_up_unmirrored_records_and_the_original_direction_then_resumes() {
+async fn failback_rescues_unmirrored_records_and_the_original_direction_then_resumes() {
     Box::pin(fail_over_and_fail_back(&proxied_pair().await, |file| file)).await;
 }
 

@@ -680,7 +680,8 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_dead_member_is_replaced_after_its_session_timeout_and_a_restarted_one_keeps_its_work() {
+    async fn a_dead_member_is_replaced_after_its_session_timeout_and_a_restarted_one_keeps_its_work()
+     {
         let shared = shared().await;
         let _turn = shared.turn.read().await;
         let mut fleet = Fleet::new(&shared.kafka, "restart", Duration::from_secs(15));

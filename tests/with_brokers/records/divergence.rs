@@ -396,7 +396,7 @@ async fn old_records_survive_the_destinations_retention_and_the_log_start_is_kep
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn missing_offsets_at_the_source_log_end_are_padded_only_once_a_later_batch_arrives() {
+async fn missing_offsets_at_the_source_log_end_are_filled_only_once_a_later_batch_arrives() {
     let lent = pair().await;
     let topic = unique("trailing");
     lent.source.create_topic(&topic, 1, 1, &[]).await;

@@ -38,7 +38,7 @@ async fn transactional(cluster: &KafkaCluster) -> Producer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kills_while_padding_a_large_range_of_aborted_offsets_write_no_extra_padding_record() {
+async fn kills_while_filling_a_large_range_of_aborted_offsets_write_no_extra_filler_record() {
     let (source, destination) = crate::support::kafka::shared_pair().await;
     let topic = unique("hole");
     source.create_topic(&topic, 1, 1, &[]).await;

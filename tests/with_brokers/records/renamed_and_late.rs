@@ -164,7 +164,8 @@ async fn a_recreated_copy_reuses_its_start_offset_until_the_start_setting_change
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn starting_at_a_timestamp_skips_no_new_topic_and_no_record_after_an_out_of_order_timestamp() {
+async fn starting_at_a_timestamp_skips_no_new_topic_and_no_record_after_an_out_of_order_timestamp()
+{
     let (source, destination) = shared_pair().await;
     let stem = unique("late-whole");
     let [idle, masked, later] = ["idle", "masked", "later"].map(|name| format!("{stem}-{name}"));

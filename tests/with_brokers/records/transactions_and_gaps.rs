@@ -212,7 +212,7 @@ async fn of_interleaved_transactions_only_the_committed_records_are_mirrored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_count_markers_and_aborted_records_as_padded_offsets_and_not_as_lost_records() {
+async fn metrics_count_markers_and_aborted_records_as_filled_offsets_and_not_as_lost_records() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -436,7 +436,7 @@ async fn the_log_start_offset_is_synced_without_traffic_and_across_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_deleted_before_they_were_mirrored_are_logged_and_their_offsets_padded() {
+async fn records_deleted_before_they_were_mirrored_are_logged_and_their_offsets_filled() {
     let (source, destination) = shared_pair().await;
     let topic = unique("topic");
     source.create_topic(&topic, 1, 1, &[]).await;
@@ -536,7 +536,7 @@ async fn records_that_expired_in_a_new_partition_before_its_first_copy_count_as_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_start_offset_above_the_padding_limit_fails_before_anything_is_written() {
+async fn a_log_start_offset_above_the_prefix_limit_fails_before_anything_is_written() {
     let (source, destination) = shared_pair().await;
     let topic = unique("prefix-limit");
     let day = [("retention.ms", "86400000")];

@@ -47,7 +47,7 @@ fn copier_login(table: &str, directory: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_is_denied_on_the_old_cluster_from_a_switchover_until_the_switch_back() {
+async fn a_producer_is_denied_on_the_old_cluster_from_a_switch_until_the_switch_back() {
     let lent = guarded_pair().await;
     let home = lent.destination;
     let standby = lent.source;
@@ -168,7 +168,7 @@ async fn a_reverse_mirror_that_runs_as_a_superuser_keeps_the_acl_that_denies_all
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_switchover_warns_about_a_wildcard_write_acl_unless_a_superuser_can_keep_the_deny_acl() {
+async fn a_switch_warns_about_a_wildcard_write_acl_unless_a_superuser_can_keep_the_deny_acl() {
     let lent = guarded_pair().await;
     let home = lent.destination;
     let at_standby = lent.source.direct_bootstrap();

@@ -1029,7 +1029,8 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn stopping_a_mirror_without_permission_to_write_markers_completes_after_a_wait_and_warns() {
+    async fn stopping_a_mirror_without_permission_to_write_markers_completes_after_a_wait_and_warns()
+     {
         let (source, _) = shared_pair().await;
         // The broker itself also loses the permission to talk to its controller. The long session
         // keeps it from being fenced.

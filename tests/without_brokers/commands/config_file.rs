@@ -178,7 +178,7 @@ fn the_defaults_shown_in_the_example_config_match_the_code() {
 }
 
 #[test]
-fn the_offset_padding_method_is_parsed_and_joining_as_a_broker_requires_its_config_table() {
+fn the_fill_method_is_parsed_and_joining_as_a_broker_requires_its_config_table() {
     let text = |keys: &str| format!("{GOOD}[mirror.fill]\n{keys}\n");
     let table =
         "[destination.takeover]\ncontrollers = ['c:9093']\nbroker_id = 900\nbind = '10.0.0.5:9095'";

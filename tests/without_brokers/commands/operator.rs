@@ -884,7 +884,7 @@ async fn switch_without_a_terminal_requires_yes() {
 }
 
 #[tokio::test]
-async fn a_repeated_switch_command_reports_the_result_of_a_switchover_that_has_just_ended() {
+async fn a_repeated_switch_command_reports_the_result_of_a_switch_that_has_just_ended() {
     let verdict = |topics: &[&str], codes: &[&str]| {
         let finding = |code| json!({ "severity": "wait", "code": code, "topics": [], "text": "", "remedy": "" });
         let findings: Vec<_> = codes.iter().map(finding).collect();
@@ -930,7 +930,7 @@ async fn an_unparsable_readiness_report_blocks_a_switch() {
 }
 
 #[tokio::test]
-async fn a_switchover_that_waited_for_a_running_one_is_still_blocked_by_a_missing_acl() {
+async fn a_switch_that_waited_for_a_running_one_is_still_blocked_by_a_missing_acl() {
     let finding = |severity, code, text| json!({ "severity": severity, "code": code, "topics": [], "text": text, "remedy": "" });
     let verdict = |findings: Value| json!({ "mirror": "east", "destination": { "answers": true }, "topics": ["orders"], "findings": findings });
     let obstacle = finding("obstacle", "rights-missing", "User:billing lacks Read");

@@ -231,7 +231,7 @@ async fn a_diverged_topic_blocked_by_a_missing_permission_gets_no_advice_to_dele
 }
 
 #[tokio::test]
-async fn slow_padding_of_empty_offsets_shows_a_remedy_and_fast_padding_shows_its_progress() {
+async fn slow_filling_of_empty_offsets_shows_a_remedy_and_fast_filling_shows_its_progress() {
     let mut status = healthy(30);
     for one in &mut status.mirrors[0].partitions {
         let (state, reason) = match &*one.topic {

@@ -235,7 +235,7 @@ async fn pausing_a_topic_before_its_truncation_keeps_the_records() {
 /// Retention has deleted records during a long outage: on the new source beyond the last common
 /// offset, or on the old source up to its end.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failback_after_retention_backs_up_all_remaining_records_that_were_never_mirrored() {
+async fn a_failback_after_retention_rescues_all_remaining_records_that_were_never_mirrored() {
     let (new, _) = shared_pair().await;
     let lent = three_sources().await;
     let old = lent.source;

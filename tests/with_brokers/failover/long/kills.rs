@@ -202,7 +202,7 @@ async fn kill_at(pair: &mut Pair, step: Step, victim: Victim) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_kill_during_a_switchover_never_leaves_both_clusters_writable_or_an_unreported_deny_acl() {
+async fn a_kill_during_a_switch_never_leaves_both_clusters_writable_or_an_unreported_deny_acl() {
     let steps = [
         Step::Fence,
         Step::LastRecords,

@@ -7,7 +7,7 @@ use crate::support::kafka::{ConfigOf, shared_pair};
 use crate::support::steps::{trim, wait_config};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn compaction_removes_all_padding_records_before_the_partition_is_reported_as_mirroring() {
+async fn compaction_removes_all_filler_records_before_the_partition_is_reported_as_mirroring() {
     let lent = plain_pair().await;
     let topic = unique("old-bulk");
     let log = OldLog::changelog(600);
@@ -33,7 +33,7 @@ async fn compaction_removes_all_padding_records_before_the_partition_is_reported
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expired_offsets_are_padded_without_control_records_if_no_group_reads_the_copy() {
+async fn expired_offsets_are_filled_without_control_records_if_no_group_reads_the_copy() {
     let (source, destination) = shared_pair().await;
     let topic = unique("old-gap");
     source.create_topic(&topic, 1, 1, &[]).await;

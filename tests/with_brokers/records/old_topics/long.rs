@@ -109,12 +109,12 @@ async fn kills_while_joined_as_a_broker_lose_nothing_and_leave_no_replica_on_tru
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kills_during_bulk_fills_of_empty_offsets_lose_nothing_and_expose_no_padding_record() {
+async fn kills_during_bulk_fills_of_empty_offsets_lose_nothing_and_expose_no_filler_record() {
     copy_with_kills("append", 2_000_000, 5_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stopping_a_mirror_while_empty_offsets_are_being_padded_leaves_no_visible_padding_record() {
+async fn stopping_a_mirror_while_empty_offsets_are_being_filled_leaves_no_visible_filler_record() {
     let lent = three_destinations().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -175,7 +175,7 @@ async fn a_disabled_log_cleaner_is_reported_and_control_records_are_used_instead
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn expired_offsets_are_padded_with_control_records_while_a_group_is_reading_the_copy() {
+async fn expired_offsets_are_filled_with_control_records_while_a_group_is_reading_the_copy() {
     let lent = plain_pair().await;
     let topic = unique("old-read");
     let group = unique("reader");
@@ -256,7 +256,7 @@ async fn a_broker_that_died_while_truemirror_led_its_partition_blocks_nothing_an
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_stays_down_blocks_neither_padding_empty_offsets_nor_stopping_the_mirror() {
+async fn a_broker_that_stays_down_blocks_neither_filling_empty_offsets_nor_stopping_the_mirror() {
     let lent = three_destinations().await;
     let source = lent.source;
     let destination = lent.destination;
@@ -295,7 +295,7 @@ async fn a_partition_with_only_truemirror_in_its_isr_gets_a_new_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chained_mirror_waits_until_the_upstream_mirror_has_finished_padding_empty_offsets() {
+async fn a_chained_mirror_waits_until_the_upstream_mirror_has_finished_filling_empty_offsets() {
     let lent = plain_pair().await;
     let (_, third) = shared_pair().await;
     let topic = unique("old-chain");

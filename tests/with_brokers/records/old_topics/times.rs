@@ -21,7 +21,7 @@ fn timed(numbers: Range<i64>) -> Vec<TestRecord> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn timestamp_lookups_work_after_padding_up_to_the_log_start_and_over_expired_offsets() {
+async fn timestamp_lookups_work_after_filling_up_to_the_log_start_and_over_expired_offsets() {
     let (source, destination) = shared_pair().await;
     let topic = unique("timed");
     source.create_topic(&topic, 1, 1, SMALL_SEGMENTS).await;
@@ -113,7 +113,7 @@ async fn verify_reports_the_timestamp_defects_in_copies_made_by_earlier_versions
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn padding_empty_offsets_in_bulk_respects_min_compaction_lag_and_uses_no_codec_but_gzip() {
+async fn filling_empty_offsets_in_bulk_respects_min_compaction_lag_and_uses_no_codec_but_gzip() {
     let lent = plain_pair().await;
     let topic = unique("old-versions");
     let log = OldLog::changelog(100);

@@ -123,7 +123,7 @@ async fn an_open_transaction_on_the_destination_is_aborted_and_the_topic_mirrore
 }
 
 #[tokio::test]
-async fn the_recreate_policy_fixes_a_diverged_topic_once_the_padding_limit_no_longer_blocks_it() {
+async fn the_recreate_policy_fixes_a_diverged_topic_once_the_prefix_limit_no_longer_blocks_it() {
     let extra = "[mirror.fill]\nprefix_limit = 3\n[mirror.policy]\non_divergence = \"fail\"";
     let mut case = Case::healthy(shared_pair().await, extra).await;
     trim(case.destination, &case.topic, 6).await;
@@ -220,7 +220,7 @@ async fn mirroring_again_recovers_a_partition_that_may_have_missed_tombstones() 
 }
 
 #[tokio::test]
-async fn raising_the_padding_limit_recovers_a_log_with_a_high_start_offset() {
+async fn raising_the_prefix_limit_recovers_a_log_with_a_high_start_offset() {
     let pair @ (source, _) = shared_pair().await;
     let topic = filled(source, &[]).await;
     trim(source, &topic, 4).await;

@@ -124,7 +124,8 @@ async fn a_redeployed_mirror_leaves_the_stopped_topics_of_a_deleted_one_alone() 
 }
 
 #[tokio::test]
-async fn an_unresponsive_source_makes_lag_unknown_and_an_unresponsive_destination_allows_shutdown() {
+async fn an_unresponsive_source_makes_lag_unknown_and_an_unresponsive_destination_allows_shutdown()
+{
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
