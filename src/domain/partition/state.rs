@@ -232,12 +232,12 @@ impl<T: TimePoint> State<T> {
 
     /// Returns the state in which a stop begins. `before` is the recorded state before STOPPING.
     /// `is_aligned` says that the logs were compared and records may be appended to the
-    /// destination, and `source_answers` that more records can arrive.
+    /// destination, and `may_catch_up` that more records can arrive.
     pub fn stopping(
         &self,
         before: PartitionState,
         is_aligned: bool,
-        source_answers: bool,
+        may_catch_up: bool,
         now: T,
     ) -> Self {
         let (was_copied, only_prefix) = match self {
@@ -255,7 +255,7 @@ impl<T: TimePoint> State<T> {
         };
 
         Self::Stopping {
-            stop: Stop::begin(was_copied && source_answers, now),
+            stop: Stop::begin(was_copied && may_catch_up, now),
             only_prefix,
             incomparable: self.incomparable().cloned(),
             trim: self.trim(),
@@ -529,9 +529,9 @@ mod tests {
             (filling(true), LogTruncation, false, true),
             (filling(false), LogTruncation, false, false),
         ] {
-            for source_answers in [true, false] {
-                let stopping = current.stopping(before, true, source_answers, Duration::ZERO);
-                assert_eq!(stopping.copies(), copies && source_answers, "{current:?}");
+            for may_catch_up in [true, false] {
+                let stopping = current.stopping(before, true, may_catch_up, Duration::ZERO);
+                assert_eq!(stopping.copies(), copies && may_catch_up, "{current:?}");
                 let removes = matches!(
                     stopping,
                     State::Stopping {
