@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_approves_one_truncation_of_the_old_cluster_up_to_the_end_offsets_first_seen() {
+    fn a_failover_approves_removing_only_the_records_that_the_old_cluster_has_on_its_return() {
         let mirror = Arc::from("m");
         let topic = Arc::from("t");
         let shard = Shard::default();

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn catch_up_starts_slowly_with_other_producers_until_probes_are_on_time() {
+    fn catch_up_uses_small_requests_on_a_shared_broker_until_it_responds_quickly() {
         assert!(!beside(Producers::Possible).is_active());
         let mut lane = beside(Producers::Present);
         assert_eq!(lane.request_bytes(ms(0)), SMALL_REQUEST_BYTES);

@@ -213,7 +213,7 @@ mod tests {
     use crate::fill::Kind;
 
     #[test]
-    fn transaction_rates_are_correct_with_rarely_read_source_offsets_and_adjacent_markers() {
+    fn the_transaction_rate_is_estimated_from_infrequent_reads_of_the_source_end_offset() {
         // 600 transactions a second have 6 offsets each. A hole has two markers, and takes 10 ms.
         let mut pace = HolePace::default();
         for step in 0..2_000_u32 {

@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retention_assumed_by_an_older_version_is_corrected_without_the_source() {
+    fn an_unrecorded_source_retention_becomes_seven_days_if_the_default_is_shorter() {
         let compared = DestinationConfigs {
             has_retention_synonym: true,
             ..mirrored("delete", DAY)

@@ -38,12 +38,13 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
         return false;
     }
 
-    // The first hole moves the partition to another connection, so the state machine that orders
-    // its appends must reread the leader's log.
+    // Partitions with holes use a separate connection to the leader, so the first hole moves this
+    // partition there. Requests on different connections are not ordered, so the leader's log must
+    // be read again before the next append.
     let is_first = partition.destination_mut().add_hole();
-    // Before filling a gap, always check the destination's log (`must_check`). The source has
-    // deleted its records up to here, so if a control batch took the offset of a mirrored record,
-    // no later comparison of both logs would notice.
+    // Before filling a gap, always check the destination's log (`must_check`). If the leader has
+    // lost its last records in an election, the control batch would take one of their offsets. The
+    // source has deleted its records up to here, so no later comparison would notice.
     let is_gap = Some(hole.first_offset) < partition.logs().source_start;
     // Fill a large hole in parts, so that a faster fill method can take over between them.
     let end_offset = hole

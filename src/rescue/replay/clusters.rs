@@ -227,13 +227,14 @@ impl<'c> Clusters<'c> {
         self.states[rescue.side].has_old_records(&rescue.place.topic)
     }
 
-    /// Returns the progress of saving, if it began while the repair still awaited approval.
+    /// While a repair waits for an operator's approval, truemirror already saves the records, in
+    /// case they expire. Returns the progress of such an early rescue, if this was one.
     pub fn early_rescue(&self, rescue: &ListedRescueTopic) -> Option<EarlyRescue> {
         self.states[rescue.side].early_rescue(&rescue.place.topic)
     }
 
-    /// Returns, for each partition, the original offset from which the saved records were never
-    /// removed from their topic. See [`EarlyRescue::kept_from`].
+    /// After an early rescue, the repair may never happen, and a replay would duplicate the records
+    /// that are still in their topic. Returns the offset at which these begin, for each partition.
     pub fn kept_from(&self, rescue: &ListedRescueTopic) -> BTreeMap<i32, i64> {
         self.early_rescue(rescue)
             .map(|early| early.kept_from())

@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_offset_is_committed_again_even_if_it_is_clamped() {
+    fn an_offset_that_the_destination_has_lost_is_committed_again_at_most_at_the_log_end() {
         for (log, committed) in [((0, 100), 50), ((0, 30), 30)] {
             let mut mirror = Mirror::new();
             for lost in [Offsets::new(), at(7), Offsets::new()] {

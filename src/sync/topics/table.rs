@@ -1,7 +1,8 @@
-//! The reconciler's in-memory table of a mirror's topics. It adds topics as they are found in the
-//! source's metadata or in the state topic, removes those that are no longer mirrored, and
-//! dispatches events to each. The state machine of a single topic is in `topic`. A *step* is
-//! asynchronous work for one topic, such as creating it.
+//! The in-memory table of a mirror's topics, for the task that creates and configures them on the
+//! destination. It adds topics as they are found in the source's metadata or in truemirror's state
+//! topic, removes those that are no longer mirrored, and dispatches events to each. The state
+//! machine of a single topic is in `topic`. A *step* is asynchronous work for one topic, such as
+//! creating it.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -201,8 +202,8 @@ impl TopicTable {
         recovered.collect()
     }
 
-    /// Passes each topic its current state record. Returns true if the topics must be published to
-    /// the data path again.
+    /// Passes each topic its current state record. Returns true if the task that mirrors the
+    /// records must be sent the topics again.
     pub(super) fn follow_records(&mut self, context: &Arc<Context>, effects: &mut Effects) -> bool {
         let mut changed = false;
         for (name, record) in context.records() {
@@ -214,9 +215,14 @@ impl TopicTable {
         changed
     }
 
-    /// Queues the steps that the state topic calls for: repairs (unless the mirror `is_halted`),
-    /// then config overrides, then config restores. Only the process that coordinates the mirror
-    /// may call this. `is_known` says that the table has all of the mirror's topics.
+    /// Queues the steps that the state topic calls for, in this order:
+    ///
+    /// 1. removing diverged records from the destination, unless the mirror `is_halted`;
+    /// 2. overriding the configs under which a broker would reject or delete mirrored records;
+    /// 3. restoring those configs for topics that are no longer mirrored.
+    ///
+    /// Only the process that coordinates the mirror may call this. `is_known` says that the table
+    /// has all of the mirror's topics.
     pub(super) fn queue_due(
         &mut self,
         context: &Arc<Context>,

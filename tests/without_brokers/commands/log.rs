@@ -128,7 +128,7 @@ async fn an_unauthorized_command_and_a_change_of_the_users_file_are_logged() {
 }
 
 #[tokio::test]
-async fn every_request_in_a_burst_from_another_client_is_logged() {
+async fn every_request_in_a_burst_from_a_kafka_admin_client_is_logged() {
     let mut daemon = start("");
     let connection = connect(&mut daemon, "adminclient-1").await;
 

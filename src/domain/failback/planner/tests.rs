@@ -347,7 +347,7 @@ fn failback_does_not_start_into_a_topic_with_an_unknown_id() {
 }
 
 #[test]
-fn a_later_failover_of_all_topics_overrides_one_for_an_unmirrored_topic() {
+fn a_failover_of_all_topics_sets_the_active_cluster_despite_an_earlier_one_for_one_topic() {
     let mut topic = with_logs(
         facts(None, None),
         log(SOURCE, true),
