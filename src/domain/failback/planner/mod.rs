@@ -103,10 +103,16 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
         .filter(|topic| topic.facts.finished_on.is_some() || !topic.is_unmirrored())
         .collect();
 
+    // A recreated topic is not mirrored until its old copy is replaced, but it has applications.
+    // Without it, all of them could seem to have moved, and new topics would be fenced on their
+    // cluster.
+    let recreated = all_topics.iter().filter(|topic| topic.awaits_replacement());
+    let with_applications: Vec<&Topic<'_>> = topics.iter().copied().chain(recreated).collect();
+
     let pair = Pair {
         snapshot,
         new_topics,
-        new_direction: direction_of_new_topics(snapshot, &new_topics, &topics),
+        new_direction: direction_of_new_topics(snapshot, &new_topics, &with_applications),
         is_source_active: topics
             .iter()
             .any(|topic| topic.in_use() == Direction::Source),
@@ -326,6 +332,20 @@ impl<'s> Topic<'s> {
         facts.finished_on.is_some()
             || facts.destination.is_unmirrored
             || (is_left_by_pair && !ours.phase.is_unfinished())
+    }
+
+    /// True if the topic is no longer mirrored only because it was deleted and recreated on its
+    /// active cluster.
+    fn awaits_replacement(&self) -> bool {
+        let facts = self.facts;
+        let (active, original_id) = match self.recorded {
+            Direction::Source => (&facts.source, self.positions.ours.copied_from),
+            Direction::Destination => (&facts.destination, self.positions.theirs.copied_from),
+            Direction::Conflict | Direction::Open => return false,
+        };
+
+        let is_recreated = active.log.id().is_some() && active.has_lost(original_id);
+        is_recreated && self.is_unmirrored() && !facts.is_deselected && facts.finished_on.is_none()
     }
 
     /// Returns where clients use the topic: the recorded direction, or `Open` if the topic was

@@ -588,6 +588,29 @@ fn new_topics_are_active_on_the_new_cluster_once_all_topics_were_switched_one_by
 }
 
 #[test]
+fn a_recreated_topic_on_the_old_cluster_keeps_new_topics_active_there() {
+    for (on_old_cluster, new_topics) in [
+        (log(NEW, true), Direction::Destination),
+        (Log::Absent, Direction::Source),
+    ] {
+        let mirrored_from_there = TopicValue {
+            source_topic_id: DESTINATION,
+            destination_topic_id: SOURCE,
+            ..copying(1)
+        };
+        let mut unmirrored = facts(None, Some(mirrored_from_there));
+        unmirrored.source.is_unmirrored = true;
+        unmirrored.destination.log = on_old_cluster;
+
+        let planned = begun_at_destination(vec![
+            ("moved", switched_to_source()),
+            ("unmirrored", unmirrored),
+        ]);
+        assert_eq!(planned.new_topics, new_topics, "{on_old_cluster:?}");
+    }
+}
+
+#[test]
 fn a_stale_topic_listing_is_not_mistaken_for_a_switch_of_all_topics() {
     let unlisted = with_logs(facts(None, Some(copying(1))), Log::Absent, Log::Absent);
     let planned = begun_at_destination(vec![("moved", switched_to_source()), ("stays", unlisted)]);
