@@ -18,7 +18,7 @@ WIDTH = 50
 # The names of the profile `names`.
 NAMES = 10_000
 
-RESTING = "partition is paused or stopped"
+RESTING = "partition is paused or stopped, so nothing is mirrored into it"
 
 
 def table(runs, cases):
