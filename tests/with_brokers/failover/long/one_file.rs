@@ -138,7 +138,7 @@ async fn set_up(directory: &Path, clusters: &[KafkaCluster; 2]) -> Vec<Daemon> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_pair_with_one_config_file_survives_repeated_switchs_and_two_outages() {
+async fn a_cluster_pair_with_one_config_file_survives_repeated_switches_and_two_outages() {
     Box::pin(in_own_network(live)).await;
 }
 
