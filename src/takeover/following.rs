@@ -99,17 +99,14 @@ fn outcome_of(log: &Followed, response: &FetchResponse) -> FollowOutcome {
 
 /// Returns the leader epoch of the last record below `offset`, at which the log is to be truncated.
 /// Fails unless a batch ends exactly there.
-pub(super) async fn epoch_below(
-    log: &Log,
-    offset: i64,
-) -> Result<Option<LeaderEpoch>, TakeoverError> {
+pub(super) async fn epoch_below(log: &Log, offset: i64) -> Result<LeaderEpoch, TakeoverError> {
     let partition = &log.partition;
     let context = format!("cannot read {partition} below offset {offset}");
     let batch = log.batch_at(offset.saturating_sub(1)).await;
     let batch = batch.map_err(|error| TakeoverError::retriable(&context, &error))?;
 
     match batch {
-        Some(batch) if batch.end_offset == offset => Ok(Some(batch.leader_epoch)),
+        Some(batch) if batch.end_offset == offset => Ok(batch.leader_epoch),
         // Kafka truncates whole batches, so it would remove records below the offset too.
         Some(batch) => Err(TakeoverError::Refused(format!(
             "offset {offset} of {partition} is inside of a batch that begins at {}",

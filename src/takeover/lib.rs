@@ -585,7 +585,7 @@ impl Takeover {
 
         let log = Log::new(&self.cluster, partition, *topic_id).within(self.timeout);
         let last_epoch = if *from > start {
-            following::epoch_below(&log, *from).await?
+            Some(following::epoch_below(&log, *from).await?)
         } else {
             None
         };
