@@ -67,15 +67,21 @@ def verdict_table(chapters: list[Chapter]) -> str:
 
 
 def page(chapters: list[Chapter], seed: int, versions: list[str]) -> str:
-    scenarios = (f"### {chapter.name}\n\n{chapter.description}\n\n{table(CLAIM_COLUMNS, chapter.claims)}" for chapter in chapters)
     return Path(__file__).with_name("page.template").read_text().format(
         seed=seed,
         minutes=round((time.monotonic() - STARTED) / 60),
         hardware=hardware(),
         versions=", ".join(versions),
         verdicts=verdict_table(chapters),
-        scenarios="\n\n".join(scenarios),
+        scenarios="\n\n".join(section(chapter) for chapter in chapters),
     )
+
+
+def section(chapter: Chapter) -> str:
+    paragraphs = [f"### {chapter.name}", chapter.description]
+    if chapter.claims:
+        paragraphs.append(table(CLAIM_COLUMNS, chapter.claims))
+    return "\n\n".join(paragraphs)
 
 
 def table(columns: list[str], rows: Iterable[Sequence[str]]) -> str:
