@@ -2,6 +2,6 @@ apiVersion: v2
 name: truemirror
 description: Mirrors topics of a Kafka cluster to another with identical offsets
 type: application
-version: 0.6.0
-appVersion: 0.6.0
+version: 0.7.0
+appVersion: 0.7.0
 keywords: [kafka, mirror, replication]
