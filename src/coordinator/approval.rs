@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::current_offsets;
@@ -60,9 +61,8 @@ impl Earlier<'_> {
     /// because applications may have written them. That is so if:
     ///
     /// - a planned switch has moved this topic away from the mirror's destination,
-    /// - an operator has restarted mirroring of other topics while applications were using the
-    ///   destination, or
-    /// - a switch or failover has moved applications to the destination.
+    /// - a switch or failover has moved applications to the destination, or
+    /// - applications have used the destination earlier, and may have created this topic there.
     ///
     /// Otherwise the `on_divergence` setting approves every repair.
     #[doc(hidden)]
@@ -74,14 +74,36 @@ impl Earlier<'_> {
             })
         });
 
-        // `TakenBack` means that an operator ran `start` while applications were using the
-        // destination. That command shows which records its topics would lose, and stores a state
-        // record for each of them. So the operator has never seen the losses of a topic without
-        // such a record.
-        let taken_back = self.here.note(&NoteKind::TakenBack.of_mirror(self.mirror));
-        let was_never_shown = taken_back.is_some() && self.here.topic(self.mirror, topic).is_none();
+        let may_be_of_applications =
+            self.have_applications_used_destination() && !self.has_been_mirrored(topic);
 
-        reverses_switch || was_never_shown || self.here.has_moved_topics(self.mirror)
+        reverses_switch || self.here.has_moved_topics(self.mirror) || may_be_of_applications
+    }
+
+    /// `start` and `delete` both erase the state records of a switch or failover. `start` leaves a
+    /// note in their place, and `delete` a state record for each stopped topic.
+    fn have_applications_used_destination(&self) -> bool {
+        let taken_back = self.here.note(&NoteKind::TakenBack.of_mirror(self.mirror));
+        let stopped_before_deletion = self.here.topics_of_deleted_mirror(self.mirror);
+
+        taken_back.is_some()
+            || stopped_before_deletion
+                .iter()
+                .any(|name| !is_of_drill(name))
+    }
+
+    /// True if the logs of all partitions were equal at some time. The topic's own state record is
+    /// no proof, because one matching partition is enough for that, even an empty one.
+    fn has_been_mirrored(&self, topic: &Arc<str>) -> bool {
+        if !self.here.stopped_topics(topic).is_empty() {
+            return true;
+        }
+
+        let record = self.here.topic(self.mirror, topic).unwrap_or_default();
+        (0..record.first_partitions.unwrap_or(1)).all(|index| {
+            let partition = MirrorPartition::new(self.mirror, topic, index);
+            self.here.history(&partition).is_some()
+        })
     }
 }
 

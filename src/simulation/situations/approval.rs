@@ -218,32 +218,64 @@ fn a_diverged_topic_of_a_partly_switched_mirror_can_be_kept_or_repaired() {
     }
 }
 
+/// Fails over a one-way mirror. The applications then create the topic `tickets` on west, with 25
+/// records in the first of its two partitions.
+async fn create_topic_after_failover(stage: &mut Stage) {
+    let file = configuration(&stage.east, &stage.west) + RECREATE;
+    stage.configure(
+        INTO_WEST,
+        &file.replace(r#""invoices""#, r#""invoices", "t.*""#),
+    );
+    stage.start(INTO_WEST).await;
+    stage.operate(INTO_WEST, "failover --all --yes").await;
+
+    create_tickets(&stage.west, 25);
+}
+
+fn create_tickets(cluster: &Kafka, records: i64) {
+    cluster.change(|state| state.create_topic("tickets", 2, Configs::new()));
+    if records > 0 {
+        produce(cluster, "tickets", records);
+    }
+}
+
+async fn assert_tickets_wait_for_approval(stage: &mut Stage) {
+    assert_eq!(log_of(&stage.west, "tickets").end(), 25);
+
+    let repair = "recover --mirror east-to-west --topics tickets";
+    stage.expect(INTO_WEST, "status", 1, repair).await;
+    stage.operate(INTO_WEST, &format!("{repair} --yes")).await;
+    assert_eq!(
+        log_of(&stage.west, "tickets").end(),
+        log_of(&stage.east, "tickets").end()
+    );
+    assert_eq!(rescued(&stage.west), [25]);
+}
+
 #[test]
 fn start_all_does_not_approve_repairing_a_topic_that_it_did_not_list() {
+    for records_on_east in [0, 30] {
+        play(async |stage| {
+            create_topic_after_failover(stage).await;
+            stage.operate(INTO_WEST, "start --all --yes").await;
+
+            create_tickets(&stage.east, records_on_east);
+            stage.settle().await;
+            assert_tickets_wait_for_approval(stage).await;
+        });
+    }
+}
+
+#[test]
+fn deleting_a_mirror_does_not_approve_repairing_a_topic_that_it_never_mirrored() {
     play(async |stage| {
-        let file = configuration(&stage.east, &stage.west) + RECREATE;
-        stage.configure(
-            INTO_WEST,
-            &file.replace(r#""invoices""#, r#""invoices", "t.*""#),
-        );
+        create_topic_after_failover(stage).await;
+        stage
+            .operate(INTO_WEST, "delete --mirror east-to-west")
+            .await;
+
+        create_tickets(&stage.east, 30);
         stage.start(INTO_WEST).await;
-        stage.operate(INTO_WEST, "failover --all --yes").await;
-        stage
-            .west
-            .change(|state| state.create_topic("tickets", 1, Configs::new()));
-        produce(&stage.west, "tickets", 25);
-        stage.operate(INTO_WEST, "start --all --yes").await;
-
-        stage
-            .east
-            .change(|state| state.create_topic("tickets", 1, Configs::new()));
-        stage.settle().await;
-        assert_eq!(log_of(&stage.west, "tickets").end(), 25);
-
-        let repair = "recover --mirror east-to-west --topics tickets";
-        stage.expect(INTO_WEST, "status", 1, repair).await;
-        stage.operate(INTO_WEST, &format!("{repair} --yes")).await;
-        assert_eq!(log_of(&stage.west, "tickets").end(), 0);
-        assert_eq!(rescued(&stage.west), [25]);
+        assert_tickets_wait_for_approval(stage).await;
     });
 }
