@@ -433,10 +433,9 @@ impl<'w> Operator<'w> {
             let recovering = mirror
                 .borrow()
                 .command(&format!("recover --topics {topic} --yes"));
-            let outcome = recovering.await;
-            if outcome.is_done() {
-                announced.add_preview(&outcome.output);
-            }
+            // The operator has seen and approved the preview even if the command fails afterwards,
+            // for example because a process is killed before it responds.
+            announced.add_preview(&recovering.await.output);
         }
     }
 
