@@ -4,7 +4,7 @@
 //! `journey`.
 //!
 //! `outputs/NAME.txt` has the text of a situation, and `outputs/NAME.json.txt` has its JSON.
-//! `UPDATE_GENERATED=1 tests/run situations::` rewrites these files.
+//! `UPDATE_GENERATED=1 tests/run quick stored_outputs` rewrites these files.
 
 #![expect(clippy::future_not_send, reason = "a situation runs on one thread")]
 
@@ -14,6 +14,7 @@ mod damage;
 mod deleted_copies;
 mod failed_reads;
 mod kept_records;
+mod masks;
 mod migration;
 mod misplaced;
 mod moved_configs;
@@ -32,7 +33,7 @@ use truemirror_host::simulated;
 use self::stage::{Stage, Transcripts};
 use crate::seeds;
 
-const REWRITE: &str = "UPDATE_GENERATED=1 tests/run situations::";
+const REWRITE: &str = "UPDATE_GENERATED=1 tests/run quick stored_outputs";
 
 /// The functions that set up the situations.
 mod arranged {
@@ -50,10 +51,12 @@ macro_rules! situations {
     ($($name:ident,)*) => {
         const NAMES: &[&str] = &[$(stringify!($name),)*];
 
-        $(#[test]
-        fn $name() {
-            assert_stored_outputs(stringify!($name), arranged::$name);
-        })*
+        mod stored_outputs {
+            $(#[test]
+            fn $name() {
+                super::assert_stored_outputs(stringify!($name), super::arranged::$name);
+            })*
+        }
 
         mod with_failed_reads {
             $(#[test]

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::Duration;
 
-use regex::Regex;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -18,11 +17,12 @@ use truemirror_wire::encode::{BatchOptions, encode_batch};
 use truemirror_wire::records::Record;
 
 use super::commands::{self, Printed};
+use super::masks::masked;
 use crate::kafka::log::Log;
 use crate::kafka::{Commit, Configs, Kafka};
 
 /// Each step of a situation begins at a multiple of this time. So a step that becomes faster or
-/// slower does not change the times that later commands print.
+/// slower does not change which periodic jobs have run before a later step.
 const STEP: Duration = Duration::from_secs(60);
 
 /// Where a process or a command runs.
@@ -237,11 +237,7 @@ impl Stage {
         }
         entry += &format!("[exit code {}]\n\n", printed.exit_code);
 
-        // The directory and the host name are those of the real machine, so replace them to keep
-        // the transcript the same everywhere.
-        let host_name = Regex::new(r#""host_name": "[^"]*""#).unwrap();
-        let entry = host_name.replace_all(&entry, r#""host_name": "HOST""#);
-        entry.replace(&self.path_of(host), host.file)
+        masked(&entry.replace(&self.path_of(host), host.file))
     }
 }
 
