@@ -17,7 +17,8 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - TRUEMIRROR_JOURNEYS=6667 TRUEMIRROR_SCHEDULES=100000 cargo simulate
+          - tests/run search 6667
+          - 'TRUEMIRROR_SCHEDULES=100000 cargo simulate schedules::'
           - tests/deploy/tool deny --locked check advisories
           - tests/faults/run --seed "$GITHUB_RUN_NUMBER"
     runs-on: ubuntu-24.04
