@@ -97,16 +97,23 @@ impl OffsetChoice<'_> {
         // This is skipped once mirroring has stopped: the verified end offset is already stored,
         // and the control record that truemirror writes when it stops would look like such a
         // record.
-        if !matches!(self.scope, Scope::Stopped(_)) {
+        let is_final = matches!(self.scope, Scope::Stopped(_));
+        if !is_final {
             self.commit_wait
                 .limit_to_confirmed(self.context, &mut logs)
                 .await;
         }
-        for offsets in pending.values() {
-            if let Some(name) = offsets.keys().find(|name| !logs.contains_key(*name)) {
-                stats.deferred = Some(format!(
-                    "the destination did not report the end offset of {name}"
-                ));
+
+        let mut names = pending.values().flat_map(BTreeMap::keys);
+        if let Some(name) = names.find(|name| !logs.contains_key(*name)) {
+            let reason = format!("the destination did not report the end offset of {name}");
+            if is_final {
+                // No later round commits the offsets that this one leaves out, so it must fail and
+                // be repeated.
+                self.context.destination.request_refresh();
+                stats.note_retriable(reason);
+            } else {
+                stats.deferred = Some(reason);
             }
         }
         logs
