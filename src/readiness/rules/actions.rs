@@ -36,16 +36,10 @@ pub(crate) fn action_findings(facts: &MirrorFacts<'_>, unchecked: &mut Unchecked
         .states
         .noted_topics(NoteKind::Acknowledged, facts.mirror);
 
-    let incomplete = incomplete_copies(facts, &records, &acknowledged);
-    let incomplete_topics = incomplete.as_ref().map(|finding| finding.topics.as_slice());
-
     let mut findings = Vec::new();
     findings.extend(running_stop(facts));
-    findings.extend(missing_records_finding(
-        facts,
-        incomplete_topics.unwrap_or_default(),
-    ));
-    findings.extend(incomplete);
+    findings.extend(missing_records_finding(facts));
+    findings.extend(incomplete_copies(facts, &records, &acknowledged));
     findings.extend(unconfirmed_offsets(facts));
     findings.extend(commits_ahead(facts));
     findings.extend(late_records_finding(facts, &records));
@@ -167,8 +161,8 @@ fn incomplete_copy_text(
     let pair_copies_it = pair_record.is_some_and(|record| !record.belongs_to_clients());
     (missing > 0 && !pair_copies_it).then(|| {
         format!(
-            "the failover happened during the initial sync, so {missing} offsets of {topic} are \
-             missing"
+            "the failover happened during the initial sync, so at least {missing} offsets of \
+             {topic} are missing"
         )
     })
 }
@@ -184,8 +178,8 @@ mod tests {
             restored_configs: vec![("retention.bytes".into(), None)],
             ..TopicValue::default()
         };
-        let text =
-            "the failover happened during the initial sync, so 4 offsets of orders are missing";
+        let text = "the failover happened during the initial sync, so at least 4 offsets of orders \
+                    are missing";
 
         let cases = [
             (0, None, None),

@@ -39,16 +39,9 @@ pub(crate) fn await_move(facts: &MirrorFacts<'_>) -> String {
     format!("wait for it to complete before you start clients on {destination}")
 }
 
-/// Returns the finding for the records that stops have left on the source. `covered` holds the
-/// topics whose missing records another finding already reports.
-pub(crate) fn missing_records_finding(
-    facts: &MirrorFacts<'_>,
-    covered: &[String],
-) -> Option<Finding> {
-    let mut results = unsettled_results(facts);
-    for topic in covered {
-        results.remove(topic.as_str());
-    }
+/// Returns the finding for the records that stops have left on the source.
+pub(crate) fn missing_records_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    let results = unsettled_results(facts);
     if results.is_empty() {
         return None;
     }
