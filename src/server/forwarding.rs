@@ -10,7 +10,8 @@ use std::sync::Arc;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     DeleteClusterMirrorRequest, MirrorResponse, PauseMirrorTopicsRequest,
-    ResumeMirrorTopicsRequest, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
+    ResumeMirrorTopicsRequest, SOURCE_HAS_RESPONDED, StartMirrorTopicsRequest,
+    StopMirrorTopicsRequest,
 };
 use truemirror_wire::schema::Request;
 
@@ -20,10 +21,23 @@ use super::mirror_service::MirrorService;
 /// The validation offset of a request that another process has forwarded without checking it.
 const FORWARDED: i64 = i64::MAX;
 
+/// Like `FORWARDED`, for a request that had [`SOURCE_HAS_RESPONDED`]. An older process accepts it,
+/// because no state was written at a later offset.
+const FORWARDED_SOURCE_HAS_RESPONDED: i64 = FORWARDED - 1;
+
 /// Returns the state topic offset at which the sender checked the request. `None` for an operator's
 /// request, even a forwarded one, which applies to the current state.
 pub(super) fn seen_offset(request: &impl ForMirror) -> Option<i64> {
-    Some(request.validation_offset()).filter(|seen| (0..FORWARDED).contains(seen))
+    Some(request.validation_offset())
+        .filter(|seen| (0..FORWARDED_SOURCE_HAS_RESPONDED).contains(seen))
+}
+
+/// True if the operator's command found the source reachable before it sent this request.
+pub(super) fn has_command_reached_source(request: &impl ForMirror) -> bool {
+    matches!(
+        request.validation_offset(),
+        SOURCE_HAS_RESPONDED | FORWARDED_SOURCE_HAS_RESPONDED
+    )
 }
 
 /// A request that a mirror's coordinator decides.
@@ -86,7 +100,11 @@ impl MirrorService {
             return Some(CallError::new(ErrorCode::NETWORK_EXCEPTION, obstacle).into_response());
         }
 
-        let forwarded = request.validated_at(FORWARDED);
+        let forwarded = if has_command_reached_source(request) {
+            request.validated_at(FORWARDED_SOURCE_HAS_RESPONDED)
+        } else {
+            request.validated_at(FORWARDED)
+        };
         let response = self.states.forward(request.mirror(), &forwarded).await?;
         Some(response.unwrap_or_else(|cause| CallError::from(cause).into_response()))
     }

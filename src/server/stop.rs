@@ -25,7 +25,7 @@ use truemirror_wire::mirror_rpc::{
 
 use super::call_error::{CallError, topic_result};
 use super::changes::parse_patterns;
-use super::forwarding::seen_offset;
+use super::forwarding::{has_command_reached_source, seen_offset};
 use super::mirror_service::MirrorService;
 
 /// Whether the stop of each topic is accepted.
@@ -282,7 +282,8 @@ impl MirrorService {
 
         let stopped = self.states.model().stopped_partitions(&request.mirror_name);
         let facts = StopFacts {
-            source_has_answered: matches!(listing, Listing::Topics(_)),
+            source_has_answered: matches!(listing, Listing::Topics(_))
+                || has_command_reached_source(request),
             still_stopped: stopped.into_iter().map(|key| key.partition.topic).collect(),
         };
 

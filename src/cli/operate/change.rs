@@ -12,7 +12,8 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
     PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
-    StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest, TopicRemark,
+    SOURCE_HAS_RESPONDED, StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
+    TopicRemark,
 };
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
@@ -25,6 +26,9 @@ use super::server::{OperateError, Server, ServerArgs, ensure_accepted};
 use super::show::{state_of, unresponsive_line};
 use super::target::Target;
 use super::topics::{Resolved, resolve};
+
+/// The validation offset of a request that applies to the current state.
+const CURRENT_STATE: i64 = -1;
 
 /// A change of mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,7 +165,17 @@ impl<'a> TopicCommand<'a> {
 
     /// Sends the command, as a dry run if the command line says so.
     pub(super) async fn send(&self, names: &[Arc<str>]) -> Result<ChangeResponse, OperateError> {
-        self.send_request(names, self.dry_run).await
+        self.send_request(names, self.dry_run, CURRENT_STATE).await
+    }
+
+    /// Like `send`, and tells the server that the source has responded to this command. A stop then
+    /// waits for the source even if an outage has begun since.
+    pub(super) async fn send_with_source_reachable(
+        &self,
+        names: &[Arc<str>],
+    ) -> Result<ChangeResponse, OperateError> {
+        self.send_request(names, self.dry_run, SOURCE_HAS_RESPONDED)
+            .await
     }
 
     /// Sends the command as a dry run, regardless of the command line.
@@ -170,7 +184,7 @@ impl<'a> TopicCommand<'a> {
         names: &[Arc<str>],
     ) -> Result<ChangeResponse, OperateError> {
         let dry_run = true;
-        self.send_request(names, dry_run).await
+        self.send_request(names, dry_run, CURRENT_STATE).await
     }
 
     /// Sends the request for the topics `names`. The requests of `start` and `stop` also carry the
@@ -179,10 +193,10 @@ impl<'a> TopicCommand<'a> {
         &self,
         names: &[Arc<str>],
         dry_run: bool,
+        state_validation_offset: i64,
     ) -> Result<ChangeResponse, OperateError> {
         let server = Server::connect(self.server).await?;
         let mirror_name = Arc::from(self.mirror);
-        let state_validation_offset = -1;
         let patterns: Vec<_> = self.selection.patterns.texts().map(Arc::from).collect();
         let topic = |topic_name| MirrorTopicName { topic_name };
         let topics: Vec<_> = names.iter().cloned().map(topic).collect();

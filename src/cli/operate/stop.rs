@@ -176,7 +176,8 @@ impl TopicCommand<'_> {
         verdict: &StopVerdict,
     ) -> Result<u8, OperateError> {
         let (resolved, described) = self.resolve().await?;
-        let outcome = self.send_stop(&resolved).await?;
+        let response = self.send(&resolved.topics).await?;
+        let outcome = self.outcome_of(response, &resolved)?;
         if !self.print_stop(&outcome)? || !self.confirms_epochs(&outcome)? {
             return Ok(exit::FAILED);
         }
@@ -198,8 +199,14 @@ impl TopicCommand<'_> {
             resolved,
             described,
             is_needless,
+            awaits_source,
         } = approved;
-        let mut outcome = self.send_stop(&resolved).await?;
+        let response = if awaits_source {
+            self.send_with_source_reachable(&resolved.topics).await?
+        } else {
+            self.send(&resolved.topics).await?
+        };
+        let mut outcome = self.outcome_of(response, &resolved)?;
 
         // The preview may have found nothing to do while the server found a topic that the preview
         // did not see. In that case the command was needed after all.
@@ -241,10 +248,14 @@ impl TopicCommand<'_> {
         })
     }
 
-    /// Sends the stop request, with the patterns along with the names, because only the server
-    /// finds the source's newest topics. Fails if no topic matches.
-    async fn send_stop(&self, resolved: &Resolved) -> Result<ChangeResponse, OperateError> {
-        let mut outcome = self.send(&resolved.topics).await?;
+    /// Removes the topics that were already stopped from a response. It has them because the
+    /// request carries the patterns too, so that the server finds the source's newest topics. Fails
+    /// if no topic matches.
+    fn outcome_of(
+        &self,
+        mut outcome: ChangeResponse,
+        resolved: &Resolved,
+    ) -> Result<ChangeResponse, OperateError> {
         outcome
             .topics
             .retain(|topic| !resolved.is_left_out(&topic.name));

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::reasons::Code;
 use truemirror_readiness::Finding;
 use truemirror_readiness::{SourceContact, StopVerdict};
 use truemirror_wire::mirror_rpc::DescribedMirror;
@@ -34,6 +35,8 @@ pub(super) struct Approved {
     /// The destination is already active for all of them. The request is still sent, because a pair
     /// (two mirrors in opposite directions) stores every failover command in its state.
     pub(super) is_needless: bool,
+    /// The source was reachable, so the operator has approved a failover that catches up first.
+    pub(super) awaits_source: bool,
 }
 
 pub(super) struct Preview<'p> {
@@ -174,7 +177,15 @@ impl<'p> Preview<'p> {
             resolved,
             described,
             is_needless: topics.is_empty(),
+            awaits_source: self.awaits_source(),
         })
+    }
+
+    /// Another cluster at the source's address has no records to wait for.
+    fn awaits_source(&self) -> bool {
+        let mut findings = self.verdict.losses.iter();
+        let is_replaced = findings.any(|finding| finding.is(Code::OtherSourceCluster));
+        self.contact() == SourceContact::Reachable && !is_replaced
     }
 
     fn losses(&self) -> Option<Losses<'_>> {

@@ -18,7 +18,7 @@ use crate::state_topic::values::Addition;
 /// partition of the mirror.
 #[derive(Clone, Debug, Default)]
 pub struct StopFacts {
-    /// The source has responded to a request for its topics during this stop.
+    /// The source has responded during this stop, or to the command that has ordered it.
     pub source_has_answered: bool,
     /// The topics with a partition that an earlier stop has left STOPPED.
     pub still_stopped: BTreeSet<Arc<str>>,

@@ -15,6 +15,10 @@ use crate::switch_record::{SwitchOptionsFields, SwitchResult};
 /// The pattern that `--all` sends.
 pub const ALL_TOPICS: &str = ".*";
 
+/// Ours: the `state_validation_offset` of a stop whose command has found the source reachable. The
+/// released request has no field for this. An older process treats it like -1.
+pub const SOURCE_HAS_RESPONDED: i64 = -2;
+
 /// True if a command with these patterns also applies to topics that are created later.
 pub fn is_for_all(patterns: &[Arc<str>]) -> bool {
     patterns.iter().any(|pattern| &**pattern == ALL_TOPICS)
