@@ -13,6 +13,7 @@ mod commands;
 mod damage;
 mod deleted_copies;
 mod failed_reads;
+mod failovers;
 mod kept_records;
 mod masks;
 mod migration;

@@ -1,0 +1,134 @@
+//! Scenario tests of failovers that a fault or an unfinished sync gets in the way of. They check
+//! what reaches the destination, and what the operator is told about the rest.
+
+use std::time::Duration;
+
+use futures::future::join;
+use tokio::time::sleep;
+use truemirror_domain::types::TopicPartition;
+
+use super::play;
+use super::stage::{Host, Stage, log_of, produce};
+use super::table::{INTO_WEST, configuration, start_mirror};
+use crate::kafka::{Commit, State};
+
+/// A second process of the mirror into `west`.
+const SECOND: Host = Host {
+    file: "second.toml",
+    site: None,
+};
+
+#[test]
+fn the_final_offset_sync_waits_for_a_leader_election_on_the_destination() {
+    for setting in ["", "groups.max_wait = '0s'"] {
+        play(async |stage| {
+            start_mirror(stage, setting).await;
+            let invoices = TopicPartition::new("invoices", 0);
+            let first_commit = Commit {
+                offset: 10,
+                ..Commit::default()
+            };
+            stage.east.change(|state| {
+                let offsets = &mut state.group("billing").offsets;
+                offsets.insert(invoices.clone(), first_commit);
+            });
+
+            // The missing group coordinator delays the final sync until the partition is STOPPED,
+            // so that the election affects nothing else.
+            stage.west.state().group("billing").has_lost_coordinator = true;
+            stage
+                .expect(INTO_WEST, "failover --all --yes", 0, "stopping")
+                .await;
+            sleep(Duration::from_secs(2)).await;
+
+            stage.west.change(|state| {
+                state.group("billing").has_lost_coordinator = false;
+                state.partition("invoices", 0).unwrap().lose_leader();
+            });
+            sleep(Duration::from_secs(1)).await;
+            stage.west.change(State::start_brokers);
+            stage.settle().await;
+
+            let synced = stage.west.state().group("billing").offsets.clone();
+            let offset = synced.get(&invoices).map(|commit| commit.offset);
+            assert_eq!(offset, Some(10), "with {setting:?}");
+        });
+    }
+}
+
+#[test]
+fn a_failover_that_calls_the_source_reachable_waits_out_a_short_outage() {
+    // One of the two processes forwards the command to the other.
+    for host in [INTO_WEST, SECOND] {
+        let mut promises = 0;
+        for outage_begins in [250, 1_000].map(Duration::from_millis) {
+            play(async |stage| {
+                start_two_processes(stage).await;
+                build_backlog(stage);
+
+                let outage = async {
+                    sleep(outage_begins).await;
+                    stage.east.kill().await;
+                    sleep(Duration::from_secs(6)).await;
+                    stage.east.listen();
+                };
+                let failover = stage.run(host, "failover --all --yes --wait");
+                let (printed, ()) = join(failover, outage).await;
+
+                if printed.stderr.contains("east IS STILL REACHABLE") {
+                    promises += 1;
+                    assert_eq!(
+                        log_of(&stage.west, "orders").committed().len(),
+                        log_of(&stage.east, "orders").committed().len(),
+                        "{host:?}, outage after {outage_begins:?}: {printed:?}"
+                    );
+                }
+            });
+        }
+        assert!(promises > 0, "no command has found the source reachable");
+    }
+}
+
+async fn start_two_processes(stage: &mut Stage) {
+    start_mirror(stage, "").await;
+
+    let ports = "listener.bind = '127.0.0.1:9496'\nhttp.bind = '127.0.0.1:9497'\n";
+    let mirror = configuration(&stage.east, &stage.west);
+    stage.configure(SECOND, &format!("{ports}{mirror}"));
+    stage.edit_configuration(SECOND, "host-1", "host-2");
+    stage.start(SECOND).await;
+}
+
+/// Writes records that take 8 s to fetch. This also slows down the command's loss estimate.
+fn build_backlog(stage: &Stage) {
+    stage.east.change(|state| {
+        state.short_fetches = 100;
+        state.faults.fetch_time = Duration::from_millis(200);
+    });
+    (0..40).for_each(|_| produce(&stage.east, "orders", 1));
+}
+
+#[test]
+fn status_counts_all_records_that_a_failover_during_the_initial_sync_left_behind() {
+    play(async |stage| {
+        stage.east.state().faults.empty_fetches = 100;
+        start_mirror(stage, "").await;
+        stage.operate(INTO_WEST, "pause --all").await;
+        stage.east.state().faults.empty_fetches = 0;
+
+        // The initial sync has 140 records to copy, and these come on top.
+        produce(&stage.east, "orders", 50);
+        stage.operate(INTO_WEST, "failover --all --yes").await;
+
+        assert!(stage.has_finding(INTO_WEST, "incomplete-copy").await);
+        let status = stage.run(INTO_WEST, "status").await.stdout;
+        assert!(status.contains("left behind 190 records"), "{status}");
+
+        stage
+            .operate(INTO_WEST, "recover --topics orders,invoices --yes")
+            .await;
+        for code in ["incomplete-copy", "shortfall"] {
+            assert!(!stage.has_finding(INTO_WEST, code).await, "{code}");
+        }
+    });
+}
