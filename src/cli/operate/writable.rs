@@ -13,7 +13,7 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_readiness::Depth;
 use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::{
-    DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
+    DescribeStopsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
 };
 
 use super::causes::{by_cause, in_state};
@@ -21,7 +21,7 @@ use super::clusters::Clusters;
 use super::console::eprint;
 use super::findings::request_report;
 use super::members::{find_mirror, gather};
-use super::server::{OperateError, ServerArgs};
+use super::server::{OperateError, Server, ServerArgs};
 use super::show::state_of;
 
 const PAUSE: Duration = Duration::from_millis(100);
@@ -103,8 +103,17 @@ impl Delay {
 
 /// True if an earlier command has stopped mirroring the topic, and it is not writable yet.
 pub(super) fn is_becoming_writable(topic: &DescribedMirrorTopic) -> bool {
+    is_stop_accepted(topic) && (topic.partitions.iter().any(is_unstopped) || is_held(topic))
+}
+
+fn is_stop_accepted(topic: &DescribedMirrorTopic) -> bool {
     topic.desired_state == PartitionState::Stopped.number()
-        && (topic.partitions.iter().any(is_unstopped) || is_held(topic))
+}
+
+fn shows_stop_of_all(mirror: &DescribedMirror, names: &BTreeSet<Arc<str>>) -> bool {
+    let stopped = mirror.topics.iter().filter(|topic| is_stop_accepted(topic));
+    let stopped: BTreeSet<_> = stopped.map(|topic| &topic.topic_name).collect();
+    names.iter().all(|name| stopped.contains(name))
 }
 
 fn is_unstopped(partition: &DescribedMirrorPartition) -> bool {
@@ -173,13 +182,10 @@ impl WritableWait<'_> {
 
     async fn request_delay(&self) -> Result<Option<Delay>, OperateError> {
         let Self { server, mirror, .. } = *self;
-        let describe = async || {
-            let gathered = gather(server, Some(mirror)).await?;
-            let described = find_mirror(&gathered, mirror)?;
-            let source = self.clusters.names().source;
-            Ok::<_, OperateError>(Delay::from_topics(described, &self.topics, source))
-        };
-        if let Some(delay) = describe().await? {
+        let source = self.clusters.names().source;
+        let first = gather(server, Some(mirror)).await?;
+        let first = find_mirror(&first, mirror)?;
+        if let Some(delay) = Delay::from_topics(first, &self.topics, source) {
             return Ok(Some(delay));
         }
 
@@ -191,7 +197,30 @@ impl WritableWait<'_> {
             let cause = "the process is still reading the state topic";
             return Ok(Some(Delay::from_process(cause.to_owned())));
         }
-        describe().await
+
+        // A process that has not read the stop yet leaves out new topics and those that were no
+        // longer mirrored, which looks like success too. But so does a topic that had nothing to
+        // stop. Only a process that has caught up with the state topic can tell them apart.
+        if !shows_stop_of_all(first, &self.topics) {
+            self.catch_up().await?;
+        }
+
+        let second = gather(server, Some(mirror)).await?;
+        let second = find_mirror(&second, mirror)?;
+        Ok(Delay::from_topics(second, &self.topics, source))
+    }
+
+    /// Returns once the process has read the state topic to its end, as it does before it answers
+    /// DescribeStops.
+    async fn catch_up(&self) -> Result<(), OperateError> {
+        let request = DescribeStopsRequest {
+            mirror_name: self.mirror.into(),
+        };
+        let what = format!("mirror {}", self.mirror);
+
+        let server = Server::connect(self.server).await?;
+        server.call_if_supported(&what, &request).await?;
+        Ok(())
     }
 
     /// Prints the causes of the delay. `advice` is used unless `--abandon-source` can end the

@@ -595,3 +595,30 @@ fn a_failover_without_the_source_lists_deleted_topics_that_stay_read_only() {
         assert!(!stage.has_finding(WEST, "may-be-recreated").await);
     });
 }
+
+#[test]
+fn a_failover_of_a_deleted_topic_waits_for_it_although_the_state_topic_is_read_late() {
+    const DELETE_ACLS: i16 = 31;
+
+    play(async |stage| {
+        start_pair(stage, "").await;
+        delete(&stage.east, TOPIC);
+        stage.settle().await;
+        stage.east.kill().await;
+        stage.kill(EAST).await;
+
+        stage.west.change(|state| {
+            state.faults.fetch_time = Duration::from_millis(300);
+            state.faults.failing_api = Some(DELETE_ACLS);
+        });
+        stage.settle().await;
+        let failover = "failover --to west --topics tickets --yes";
+        stage
+            .expect(WEST, failover, 1, "west is not writable")
+            .await;
+
+        stage.west.state().faults.failing_api = None;
+        stage.expect(WEST, failover, 0, "west").await;
+        assert!(!is_fenced(&stage.west, TOPIC));
+    });
+}
