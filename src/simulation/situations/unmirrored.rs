@@ -622,3 +622,50 @@ fn a_failover_of_a_deleted_topic_waits_for_it_although_the_state_topic_is_read_l
         assert!(!is_fenced(&stage.west, TOPIC));
     });
 }
+
+#[test]
+fn a_deletion_is_confirmed_although_mirroring_into_an_existing_topic_had_only_just_begun() {
+    play(async |stage| {
+        start_pair(stage, POLICY).await;
+        create(&stage.east, "trips", 1, 1);
+        stage
+            .west
+            .change(|state| state.create_topic("trips", 1, Configs::new()));
+
+        // The write fence comes before the config overrides and the first record.
+        for _ in 0..60_000 {
+            if !is_fenced(&stage.west, "trips") {
+                sleep(Duration::from_millis(1)).await;
+            }
+        }
+        assert!(stage.west.state().topics["trips"].configs.is_empty());
+        delete(&stage.east, "trips");
+        stage.settle().await;
+
+        stage
+            .expect(WEST, "status", 0, "topic trips: deleted on east; expires")
+            .await;
+        outlive_keep_deleted(stage).await;
+        assert!(!has_topic(&stage.west, "trips") && !is_fenced(&stage.west, "trips"));
+    });
+}
+
+#[test]
+fn records_of_the_standby_are_kept_if_the_original_is_deleted_right_after_start() {
+    play(async |stage| {
+        start_pair(stage, POLICY).await;
+        create(&stage.east, "trips", 1, 1);
+        create(&stage.west, "trips", 1, 3);
+        stage.settle().await;
+
+        let start = "start --mirror east-to-west --topics trips --yes";
+        stage.expect(WEST, start, 0, "trips").await;
+        delete(&stage.east, "trips");
+        outlive_keep_deleted(stage).await;
+
+        stage
+            .expect(WEST, "status", 0, "a client has written")
+            .await;
+        assert_eq!(log_of(&stage.west, "trips").committed().len(), 3);
+    });
+}

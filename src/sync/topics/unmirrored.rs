@@ -25,6 +25,7 @@ use truemirror_kafka::cluster::Metadata;
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
 use super::selection::Selection;
+use crate::jobs::source_topics::topic_ids;
 
 /// The maximum number of topics in the note about a wiped source. If any of them reappears, the
 /// note is removed.
@@ -290,11 +291,11 @@ impl Round<'_> {
             .notes
             .get(name)
             .filter(|note| note.cause != UnmirroredCause::Deselected);
-        let recorded = self.records.get(name).and_then(TopicValue::current_ids);
+        let record = self.records.get(name);
+        let recorded = record.and_then(TopicValue::current_ids);
 
-        // Normally the ids that the reverse mirror has recorded are the last resort. They do not
-        // apply after an operator has started the topic, which accepts whatever the source has
-        // under that name.
+        // The ids that the reverse mirror has recorded do not apply after an operator has started
+        // the topic, which accepts whatever the source has under that name.
         let is_chosen = || {
             context
                 .states
@@ -305,7 +306,22 @@ impl Round<'_> {
         let of_pair =
             || stopped_by_pair.filter(|_| self.selection.filter().matches(name) && !is_chosen());
 
-        let ids = noted.map(|note| note.ids).or(recorded).or_else(of_pair)?;
+        // The ids of a turn are recorded with its config overrides, and never if the source deletes
+        // the topic before that. The stored ids are then zero or those of an earlier turn, which is
+        // enough for a deletion: the source has no topic to compare them with. Records that were
+        // not mirrored keep the destination topic from expiring, as they do in any copy.
+        let is_deleted = self
+            .source
+            .is_some_and(|source| source.original(name) == Original::Absent);
+        let of_begun_turn = record
+            .filter(|record| is_deleted && record.desired != DesiredState::Stopped)
+            .map(topic_ids);
+
+        let ids = noted
+            .map(|note| note.ids)
+            .or(recorded)
+            .or_else(of_pair)
+            .or(of_begun_turn)?;
         let copy = self
             .destination
             .id_of(name)
