@@ -669,3 +669,29 @@ fn records_of_the_standby_are_kept_if_the_original_is_deleted_right_after_start(
         assert_eq!(log_of(&stage.west, "trips").committed().len(), 3);
     });
 }
+
+#[test]
+fn a_new_topic_keeps_its_cluster_active_when_the_last_mirrored_topic_there_is_deleted() {
+    play(async |stage| {
+        start_pair(stage, "").await;
+        stage
+            .operate(WEST, "switch --to west --topics orders,invoices --yes")
+            .await;
+
+        // Both changes fall between two metadata refreshes.
+        sleep(Duration::from_secs(10)).await;
+        create(&stage.east, "trips", 1, 1);
+        delete(&stage.east, TOPIC);
+        stage.settle().await;
+        assert!(has_topic(&stage.west, "trips"), "trips is not mirrored");
+
+        for cluster in [&stage.east, &stage.west] {
+            cluster.change(|state| state.create_topic("tours", 1, Configs::new()));
+        }
+        stage.settle().await;
+        assert!(!is_fenced(&stage.east, "tours"));
+        stage
+            .expect(WEST, "status", 0, "new topics are active on east")
+            .await;
+    });
+}

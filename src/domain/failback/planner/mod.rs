@@ -182,8 +182,15 @@ fn direction_of_new_topics(
         return Direction::Conflict;
     }
 
+    // A new topic on the recorded cluster has applications before any mirror has started on it.
+    // Otherwise the answer would depend on whether the last other topic left that cluster just
+    // before or just after that start. But a failover leaves such a topic without applications.
+    let has_staying_topic = topics.iter().any(|topic| topic.is_new_on(recorded))
+        && !topics.iter().any(|topic| topic.has_failed_over());
+
     // The applications have moved, either with one command or topic by topic.
-    if of_all_topics != Direction::Open && topics.iter().any(|topic| topic.was_moved()) {
+    let has_moved_topic = topics.iter().any(|topic| topic.was_moved());
+    if of_all_topics != Direction::Open && has_moved_topic && !has_staying_topic {
         return of_all_topics;
     }
 
@@ -403,6 +410,35 @@ impl<'s> Topic<'s> {
                 || (position.phase.has_turn() && position.phase != MirrorPhase::Copying)
         };
         has_command(ours) || has_command(theirs) || self.facts.is_chosen
+    }
+
+    /// True if a failover has made the topic active where it is now.
+    fn has_failed_over(&self) -> bool {
+        let Positions { ours, theirs, .. } = self.positions;
+        let command = match self.recorded {
+            Direction::Source => theirs.own(),
+            Direction::Destination => ours.own(),
+            Direction::Conflict | Direction::Open => None,
+        };
+        command.is_some_and(|command| command.cause == PromotionCause::Failover)
+    }
+
+    /// True if the topic has no direction yet, exists only on the `active` cluster, and may have
+    /// records there.
+    fn is_new_on(&self, active: Direction) -> bool {
+        let logs = BySide {
+            source: self.facts.source.log,
+            destination: self.facts.destination.log,
+        };
+        let is_used_only_on = |side: Side| {
+            let may_be_written =
+                logs[side].id().is_some() && logs[side].is_written() != Some(false);
+            may_be_written && logs[side.other()] == Log::Absent
+        };
+
+        self.recorded == Direction::Open
+            && self.facts.is_selected
+            && active.side().is_some_and(is_used_only_on)
     }
 
     /// Whether the topic ever had a record at the source, and at the destination.
