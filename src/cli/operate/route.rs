@@ -9,7 +9,8 @@ use futures::StreamExt;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
 use truemirror_config::{Config, Security};
 use truemirror_domain::address::Address;
-use truemirror_readiness::{Depth, Report};
+use truemirror_readiness::{Depth, Report, Verdict};
+use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
 use super::arguments::RouteArgs;
 use super::findings::request_report;
@@ -97,6 +98,46 @@ impl Route {
         }
         Err(first_error.unwrap_or(OperateError::Declined))
     }
+
+    /// Looks for a process that runs `mirror` and reaches its destination, although the `report` of
+    /// the process at `asked` calls that cluster unreachable. The result has a report of the depth
+    /// `Contact`.
+    ///
+    /// Processes learn of each other from their group on the destination, so one that has never
+    /// reached it cannot ask the others itself. The opposite site of a pair can name them.
+    pub(super) async fn better_connected(
+        &self,
+        asked: &ServerArgs,
+        report: &Report,
+        mirror: &str,
+    ) -> Option<Responder> {
+        let request = Depth::Contact.request(Some(mirror), SEARCH_TIMEOUT);
+        let reaches_destination = |report: &Report| {
+            let mut verdicts = report.mirrors.iter();
+            verdicts.any(|verdict| {
+                verdict.mirror == mirror && verdict.destination.answers == Some(true)
+            })
+        };
+        let ask_others = |report: &Report| {
+            let members = report.mirrors.iter();
+            let mut listeners: Vec<_> = members
+                .flat_map(|verdict| member_listeners(verdict, asked))
+                .chain(peer_listeners(report, asked))
+                .chain(self.listeners.clone())
+                .collect();
+            listeners.retain(|listener| listener.server != asked.server);
+
+            let ask = |listener| ask(listener, &request, 2 * SEARCH_TIMEOUT);
+            listeners.into_iter().map(ask).collect()
+        };
+
+        let witness = first_fitting(ask_others(report), reaches_destination).await?;
+        let fits = |report: &Report| runs_mirror(report, mirror) && reaches_destination(report);
+        if fits(&witness.report) {
+            return Some(witness);
+        }
+        first_fitting(ask_others(&witness.report), fits).await
+    }
 }
 
 /// The listener for a read-only command. If none responds, returns the preferred one, so that the
@@ -130,7 +171,13 @@ pub(super) async fn first_responder(
     listeners: Vec<ServerArgs>,
     fits: impl Fn(&Report) -> bool,
 ) -> Option<Responder> {
-    let mut responses: FuturesUnordered<_> = listeners.into_iter().map(ask_for_names).collect();
+    first_fitting(listeners.into_iter().map(ask_for_names).collect(), fits).await
+}
+
+async fn first_fitting(
+    mut responses: FuturesUnordered<impl Future<Output = Result<Responder, OperateError>>>,
+    fits: impl Fn(&Report) -> bool,
+) -> Option<Responder> {
     while let Some(response) = responses.next().await {
         if let Ok(responder) = response
             && fits(&responder.report)
@@ -143,8 +190,39 @@ pub(super) async fn first_responder(
 
 async fn ask_for_names(listener: ServerArgs) -> Result<Responder, OperateError> {
     let request = Depth::Names.request(None, SEARCH_TIMEOUT);
-    let report = request_report(&listener, &request, SEARCH_TIMEOUT).await?;
+    ask(listener, &request, SEARCH_TIMEOUT).await
+}
+
+async fn ask(
+    listener: ServerArgs,
+    request: &DescribeReadinessRequest,
+    timeout: Duration,
+) -> Result<Responder, OperateError> {
+    let report = request_report(&listener, request, timeout).await?;
     Ok(Responder { listener, report })
+}
+
+/// The listeners of the processes that run the verdict's mirror, with the credentials of `known`.
+pub(super) fn member_listeners(verdict: &Verdict, known: &ServerArgs) -> Vec<ServerArgs> {
+    let members = verdict.processes.iter().flatten();
+    members
+        .filter_map(|process| with_address(known, &process.listener))
+        .collect()
+}
+
+/// The listeners of the other processes at the report's site, with the credentials of `known`.
+pub(super) fn peer_listeners(report: &Report, known: &ServerArgs) -> Vec<ServerArgs> {
+    let peers = report.peers.iter();
+    peers.filter_map(|peer| with_address(known, peer)).collect()
+}
+
+/// Another address with the credentials and timeout of `listener`. `None` if the address is
+/// invalid.
+fn with_address(listener: &ServerArgs, address: &str) -> Option<ServerArgs> {
+    Some(ServerArgs {
+        server: address.parse().ok()?,
+        ..listener.clone()
+    })
 }
 
 /// Whether the process that sent the report runs the mirror itself, rather than only knowing that

@@ -10,7 +10,9 @@ use futures::future::join_all;
 use serde::Serialize;
 use truemirror_domain::reasons::Code;
 use truemirror_preflight::survey;
-use truemirror_readiness::{Depth, Finding, Severity, Verdict, growing_lag};
+use truemirror_readiness::{
+    Depth, Finding, Report, Severity, Verdict, cut_off_process, growing_lag,
+};
 use truemirror_terminal::output::{grouped, to_json};
 
 use super::arguments::StatusArgs;
@@ -24,7 +26,7 @@ use super::roles::finished;
 use super::roles::shares;
 use super::roles::{both_active, direction};
 use super::route::{Route, SEARCH_TIMEOUT};
-use super::server::OperateError;
+use super::server::{OperateError, ServerArgs};
 use super::watch::watch;
 use crate::exit;
 
@@ -111,12 +113,35 @@ async fn verdicts_of_process(
         )));
     }
 
+    // A process that has read its state asks the others itself about a cluster that it cannot reach.
+    let report = Box::pin(report_of(args, listener)).await?;
+    let mut verdicts = report.mirrors.iter();
+    let lacks_destination = |verdict: &&Verdict| {
+        verdict.is_local && verdict.pair.is_some() && verdict.destination.answers == Some(false)
+    };
+    if report.is_loading
+        && let Some(own) = verdicts.find(lacks_destination)
+        && let Some(other) = route.better_connected(listener, &report, &own.mirror).await
+    {
+        let mut verdicts = Box::pin(report_of(args, &other.listener)).await?.mirrors;
+        for verdict in verdicts.iter_mut().filter(|one| one.mirror == own.mirror) {
+            let finding = cut_off_process(&listener.server, &own.destination.name);
+            verdict.findings.push(finding);
+        }
+        return Ok(verdicts);
+    }
+    Ok(report.mirrors)
+}
+
+/// The report of one process, completed with the facts that only other processes have.
+async fn report_of(args: &StatusArgs, listener: &ServerArgs) -> Result<Report, OperateError> {
     let request = Depth::Lag.request(args.mirror.as_deref(), STATUS_TIMEOUT);
     let (report, gathered) = tokio::join!(
         request_report(listener, &request, listener.timeout),
         tokio::time::timeout(STATUS_TIMEOUT, gather(listener, None))
     );
-    let mut verdicts = report?.mirrors;
+    let mut report = report?;
+    let verdicts = &mut report.mirrors;
 
     let leading = verdicts.iter_mut().filter(|verdict| verdict.leads());
     join_all(leading.map(|verdict| commit_age::add(verdict, listener))).await;
@@ -131,7 +156,7 @@ async fn verdicts_of_process(
             }
         }
     }
-    Ok(verdicts)
+    Ok(report)
 }
 
 impl Status {

@@ -10,7 +10,10 @@ use super::arguments::{MirrorArgs, RouteArgs};
 use super::clusters::Clusters;
 use super::console::eprint;
 use super::findings::{CLUSTER_TIMEOUT, request_report};
-use super::route::{Responder, Route, SEARCH_TIMEOUT, first_responder, runs_mirror};
+use super::route::{
+    Responder, Route, SEARCH_TIMEOUT, first_responder, member_listeners, peer_listeners,
+    runs_mirror,
+};
 use super::server::{OperateError, ServerArgs};
 
 /// The mirror that a command changes, and the listener to send the requests to.
@@ -104,7 +107,8 @@ pub(crate) async fn find_target(
             (name.to_owned(), Clusters::unnamed(name))
         }
         _ => {
-            let verdict = choose_mirror(verdicts, args.name(), choice, responder.as_ref()).await?;
+            let choosing = choose_mirror(&route, verdicts, args.name(), choice, responder.as_mut());
+            let verdict = Box::pin(choosing).await?;
             if responder.is_none() || !verdict.is_local {
                 responder = Some(find_process(&route, &verdict, &listener, choice).await?);
             }
@@ -124,24 +128,35 @@ pub(crate) async fn find_target(
 }
 
 /// The verdict of the mirror that the command refers to. If the first report leaves the mirror's
-/// direction uncertain, the process is asked to contact the clusters.
+/// direction uncertain, the process is asked to contact the clusters. If only
+/// another process reaches the destination, that one replaces `responder`.
 async fn choose_mirror(
+    route: &Route,
     mut verdicts: Vec<Verdict>,
     name: Option<&str>,
     choice: Choice<'_>,
-    responder: Option<&Responder>,
+    mut responder: Option<&mut Responder>,
 ) -> Result<Verdict, OperateError> {
     let mut verdict = only_match(&verdicts, name, choice)?;
     let mirror = verdict.mirror.clone();
 
-    if let Some(responder) = responder
+    if let Some(responder) = responder.as_deref_mut()
         && is_direction_uncertain(&verdict, &responder.report)
     {
         for timeout in [SEARCH_TIMEOUT, CLUSTER_TIMEOUT] {
             let request = Depth::Contact.request(Some(&mirror), timeout);
             if let Ok(report) = request_report(&responder.listener, &request, 2 * timeout).await {
-                verdicts = report.mirrors;
-                verdict = only_match(&verdicts, Some(&mirror), choice)?;
+                responder.report = report;
+            }
+            verdict = only_match(&responder.report.mirrors, Some(&mirror), choice)?;
+
+            if is_only_destination_unreachable(&verdict)
+                && let Some(other) = route
+                    .better_connected(&responder.listener, &responder.report, &mirror)
+                    .await
+            {
+                *responder = other;
+                verdict = only_match(&responder.report.mirrors, Some(&mirror), choice)?;
             }
 
             // A destination that is merely slow must not lead to the advice to fail over in the
@@ -150,10 +165,11 @@ async fn choose_mirror(
                 break;
             }
         }
+        verdicts.clone_from(&responder.report.mirrors);
     }
 
     if choice.moves_clients() {
-        check_direction(&verdict, &verdicts)?;
+        check_direction(&verdict, &verdicts, responder.as_deref())?;
     }
     Ok(verdict)
 }
@@ -210,7 +226,11 @@ fn only_match(
 
 /// For a pair: fails if the clients would move to an unreachable cluster, and warns if an
 /// unreachable source may have become active in the meantime.
-fn check_direction(verdict: &Verdict, verdicts: &[Verdict]) -> Result<(), OperateError> {
+fn check_direction(
+    verdict: &Verdict,
+    verdicts: &[Verdict],
+    responder: Option<&Responder>,
+) -> Result<(), OperateError> {
     let is_reverse_mirror = |other: &&Verdict| Some(&other.mirror) == verdict.pair.as_ref();
     let Some(reverse_mirror) = verdicts.iter().find(is_reverse_mirror) else {
         return Ok(());
@@ -222,7 +242,18 @@ fn check_direction(verdict: &Verdict, verdicts: &[Verdict]) -> Result<(), Operat
     if is_only_destination_unreachable(verdict) {
         let are_clients_at_source =
             verdict.source.active_topics > 0 && verdict.destination.active_topics == 0;
-        let text = if are_clients_at_source {
+        // A process without its state knows neither the active cluster nor the other processes of
+        // its site, which may well reach the destination. Its word is no reason for a failover.
+        let cut_off = responder.filter(|process| verdict.is_local && process.report.is_loading);
+        let text = if let Some(process) = cut_off {
+            format!(
+                "{to} is unreachable from the process at {}, which has not read its state yet. \
+                 Nothing was changed.\n\
+                 If the site has other processes, select one with --server HOST:PORT. Otherwise, \
+                 for the next step, run: truemirror status",
+                process.listener.server
+            )
+        } else if are_clients_at_source {
             format!("{to} is unreachable, so {from} remains active")
         } else {
             format!(
@@ -254,11 +285,7 @@ async fn find_process(
     let mirror = &verdict.mirror;
     let processes = verdict.processes.as_deref();
 
-    let members = processes.unwrap_or_default().iter();
-    let listeners = members
-        .filter_map(|process| with_address(listener, &process.listener))
-        .chain(route.listeners.clone())
-        .collect();
+    let listeners = [member_listeners(verdict, listener), route.listeners.clone()].concat();
     if let Some(responder) = first_responder(listeners, |report| runs_mirror(report, mirror)).await
     {
         return Ok(responder);
@@ -312,19 +339,7 @@ async fn healthy_listener(responder: Responder, mirror: &str) -> ServerArgs {
         return responder.listener;
     }
 
-    let peers = responder.report.peers.iter();
-    let peers = peers
-        .filter_map(|peer| with_address(&responder.listener, peer))
-        .collect();
+    let peers = peer_listeners(&responder.report, &responder.listener);
     let peer = first_responder(peers, is_healthy).await;
     peer.unwrap_or(responder).listener
-}
-
-/// Another address with the credentials and timeout of `listener`. `None` if the address is
-/// invalid.
-fn with_address(listener: &ServerArgs, address: &str) -> Option<ServerArgs> {
-    Some(ServerArgs {
-        server: address.parse().ok()?,
-        ..listener.clone()
-    })
 }

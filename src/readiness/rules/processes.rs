@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::address::Address;
 use truemirror_domain::assign::offers::{Duty, Offer, Offers, Target};
 use truemirror_domain::assign::paths::{blocked_listeners, unreached_owner};
 use truemirror_domain::failback::snapshot::Link;
@@ -21,6 +22,8 @@ use crate::verdict::{Finding, Process, Verdict};
 
 const OPEN_PORT: &str = "open this port between the two hosts and check [peers.security], or stop \
                          one of the two processes";
+
+const CHECK_HOST: &str = "to find the cause, run on that host: truemirror check";
 
 const PROCESSES: Check = Check {
     severity: Severity::Note,
@@ -72,6 +75,13 @@ pub fn stopped_process(verdict: &Verdict) -> Finding {
         format!("the truemirror process at {site} has just stopped, so nothing is being mirrored");
     let remedy = "check its log for the cause, and restart it on this host";
     Finding::new(Blocker, Code::NoProcess, text, remedy)
+}
+
+/// The finding for a process that cannot reach the destination, which other processes reach. It
+/// cannot join their group, so the group does not show this.
+pub fn cut_off_process(listener: &Address, destination: &str) -> Finding {
+    let process = format!("the process at {listener}");
+    broken_path(ActionNeeded, &process, destination, CHECK_HOST)
 }
 
 /// The processes that are configured with the mirror; `None` if they are unknown.
@@ -227,8 +237,7 @@ impl MirrorNetwork<'_> {
                 } else if let Some(broker) = self.broker_in_words(target) {
                     let offers_mirror = offer.mirrors.contains_key(self.mirror);
                     let severity = if offers_mirror { Wait } else { ActionNeeded };
-                    let remedy = "to find the cause, run on that host: truemirror check";
-                    findings.push(broken_path(severity, &process, &broker, remedy));
+                    findings.push(broken_path(severity, &process, &broker, CHECK_HOST));
                 }
             }
         }

@@ -10,6 +10,7 @@
 
 mod approval;
 mod commands;
+mod cut_off_process;
 mod damage;
 mod deleted_copies;
 mod failed_reads;

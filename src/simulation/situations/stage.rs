@@ -20,6 +20,7 @@ use super::commands::{self, Printed};
 use super::masks::masked;
 use crate::kafka::log::Log;
 use crate::kafka::{Commit, Configs, Kafka};
+use crate::network;
 
 /// Each step of a situation begins at a multiple of this time. So a step that becomes faster or
 /// slower does not change which periodic jobs have run before a later step.
@@ -135,6 +136,7 @@ impl Stage {
         self.metrics.insert(host, metrics.clone());
 
         self.processes.entry(host).or_default().spawn(async move {
+            network::place(tokio::task::id(), config.listener.bind.port());
             let mut daemon = Daemon::start(&config, &metrics).await.unwrap();
             let ended = daemon.parts.join_next().await;
             panic!("the process of {host:?} has ended: {ended:?}");

@@ -1,0 +1,86 @@
+//! Scenario tests for a site with two processes, one of which cannot reach a cluster. What that
+//! process sees must not decide the outcome of a command.
+
+use super::play;
+use super::stage::{Host, Stage};
+use super::table::{EAST, WEST, configuration, configure_pair};
+use crate::kafka::Kafka;
+use crate::network::{self, Cut};
+
+const SECOND_WEST: Host = Host {
+    file: "second-host.toml",
+    site: Some("west"),
+};
+
+const WEST_PORT: u16 = 9_494;
+const SECOND_WEST_PORT: u16 = 9_498;
+
+/// Starts a pair that also selects the topic `audit`, and configures a second host at `west`.
+pub(super) async fn start_pair_with_spare_host(stage: &mut Stage) {
+    network::start();
+    configure_pair(stage, "");
+
+    let sites = format!(
+        "[site.west]\nlistener.bind = '127.0.0.1:{SECOND_WEST_PORT}'\n\
+         http.bind = '127.0.0.1:9499'\n\
+         [site.east]\nlistener.bind = '127.0.0.1:9496'\nhttp.bind = '127.0.0.1:9497'\n"
+    );
+    let text = configuration(&stage.east, &stage.west).replace("host-1", "host-2") + &sites;
+    stage.configure(SECOND_WEST, &text);
+
+    for host in [WEST, SECOND_WEST] {
+        stage.edit_configuration(host, r#""invoices""#, r#""invoices", "audit""#);
+    }
+    stage.start(WEST).await;
+    stage.start(EAST).await;
+}
+
+fn cut(host: u16, cluster: &Kafka, kind: Cut) {
+    let paths = cluster.ports().into_iter().map(|port| ((host, port), kind));
+    network::change(|cuts| cuts.extend(paths));
+}
+
+/// Starts the second process without a connection to `west`, so it never learns of the first one.
+async fn start_without_destination(stage: &mut Stage, kind: Cut) {
+    start_pair_with_spare_host(stage).await;
+    cut(SECOND_WEST_PORT, &stage.west, kind);
+    stage.start(SECOND_WEST).await;
+}
+
+#[test]
+fn a_switch_works_on_a_host_that_has_never_reached_the_standby() {
+    for kind in [Cut::Refused, Cut::Silent] {
+        play(async |stage| {
+            start_without_destination(stage, kind).await;
+
+            let switch = "switch --to west --yes";
+            stage.expect(SECOND_WEST, switch, 0, "west is active").await;
+        });
+    }
+}
+
+#[test]
+fn status_blames_the_process_for_a_standby_that_other_processes_reach() {
+    play(async |stage| {
+        start_without_destination(stage, Cut::Refused).await;
+
+        let status = stage.run(SECOND_WEST, "status").await.stdout;
+        assert!(status.contains("ready: truemirror switch"), "{status}");
+        assert!(status.contains(":9498 cannot reach west"), "{status}");
+    });
+}
+
+#[test]
+fn a_process_that_has_never_reached_the_standby_advises_no_failover() {
+    play(async |stage| {
+        start_without_destination(stage, Cut::Refused).await;
+        stage.kill(EAST).await;
+
+        let switch = stage.run(SECOND_WEST, "switch --to west --yes").await;
+        assert!(!switch.stderr.contains("failover"), "{switch:?}");
+        assert!(switch.stderr.contains("--server"), "{switch:?}");
+
+        let with_server = format!("switch --to west --yes --server 127.0.0.1:{WEST_PORT}");
+        stage.operate(SECOND_WEST, &with_server).await;
+    });
+}
