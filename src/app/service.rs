@@ -12,7 +12,7 @@ use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::failover::outside_positions::Signs;
-use truemirror_domain::failover::source_liveness::SILENT;
+use truemirror_domain::failover::source_liveness::{SILENT, VERDICT_WAIT};
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::types::BrokerId;
 use truemirror_failover::application_signs::read_signs;
@@ -115,6 +115,19 @@ impl Sources for View {
         let view = self.clone();
         let request = Depth::Lag.request(Some(mirror), SILENT);
         async move { view.report(request).await }.boxed()
+    }
+
+    fn is_source_reachable(&self, mirror: &Arc<str>) -> BoxFuture<'static, bool> {
+        let view = self.clone();
+        let mirror = Arc::clone(mirror);
+        async move {
+            let request = Depth::Contact.request(Some(&mirror), VERDICT_WAIT);
+            let report = view.report(request).await;
+            let mut verdicts = report.mirrors.iter();
+            verdicts
+                .any(|verdict| *verdict.mirror == *mirror && verdict.source.answers == Some(true))
+        }
+        .boxed()
     }
 
     fn describe_copies(

@@ -59,6 +59,10 @@ impl MirrorService {
         let taken = self
             .take_turns_manually(pairing, without_turn.clone(), dry_run)
             .await;
+        if taken == Err(TurnError::Unread) {
+            Box::pin(self.check_own_path(pairing)).await?;
+        }
+
         let started = match taken {
             Ok(started) => Ok(BTreeSet::from_iter(started)),
             Err(TurnError::Unavailable(cause)) => return Err(cause.into()),
@@ -83,6 +87,33 @@ impl MirrorService {
             results.push(topic_result(topic, outcome));
         }
         Ok(results)
+    }
+
+    /// Fails with a retriable error if this process cannot reach the source, but another one does.
+    /// `status` advises a start in that case, and the mirror is about to move to the other process.
+    async fn check_own_path(&self, pairing: &Pairing) -> Result<(), CallError> {
+        let Some(sources) = &self.sources else {
+            return Ok(());
+        };
+        let names = &pairing.names;
+
+        let (listed_here, is_reached) = tokio::join!(
+            pairing.existing_at_source(vec![Arc::clone(&names.state_topic)]),
+            sources.is_source_reachable(&names.mirror)
+        );
+        if listed_here.is_some() || !is_reached {
+            return Ok(());
+        }
+
+        let message = format!(
+            "process {} coordinates the mirror, but cannot reach {}. Another process can, and will \
+             take over within a minute",
+            self.sidecar, names.source
+        );
+        Err(CallError::new(
+            ErrorCode::COORDINATOR_NOT_AVAILABLE,
+            message,
+        ))
     }
 
     /// Takes the turn of each topic that the opposite mirror is not mirroring, on an operator's

@@ -1,10 +1,12 @@
 //! Scenario tests for a site with two processes, one of which cannot reach a cluster. What that
 //! process sees must not decide the outcome of a command.
 
+use std::collections::BTreeMap;
+
 use super::play;
-use super::stage::{Host, Stage};
+use super::stage::{Host, Stage, produce};
 use super::table::{EAST, WEST, configuration, configure_pair};
-use crate::kafka::Kafka;
+use crate::kafka::{Configs, Kafka};
 use crate::network::{self, Cut};
 
 const SECOND_WEST: Host = Host {
@@ -33,6 +35,22 @@ pub(super) async fn start_pair_with_spare_host(stage: &mut Stage) {
     }
     stage.start(WEST).await;
     stage.start(EAST).await;
+}
+
+/// Fails over to `west`, and creates `audit` on both clusters while `east` is down. The operator
+/// must then choose its direction.
+pub(super) async fn leave_topic_undecided(stage: &mut Stage) {
+    stage.east.kill().await;
+    stage.kill(EAST).await;
+    stage.operate(WEST, "failover --to west --yes").await;
+
+    for cluster in [&stage.east, &stage.west] {
+        cluster.change(|state| state.create_topic("audit", 1, Configs::new()));
+        produce(cluster, "audit", 30);
+    }
+    stage.east.start();
+    stage.start(EAST).await;
+    stage.expect(WEST, "status", 1, "truemirror start").await;
 }
 
 fn cut(host: u16, cluster: &Kafka, kind: Cut) {
@@ -82,5 +100,39 @@ fn a_process_that_has_never_reached_the_standby_advises_no_failover() {
 
         let with_server = format!("switch --to west --yes --server 127.0.0.1:{WEST_PORT}");
         stage.operate(SECOND_WEST, &with_server).await;
+    });
+}
+
+#[test]
+fn start_waits_for_a_coordinator_that_reaches_the_source() {
+    play(async |stage| {
+        start_pair_with_spare_host(stage).await;
+        stage.start(SECOND_WEST).await;
+        leave_topic_undecided(stage).await;
+
+        // Either process may be the coordinator. Moving its work takes about 30 s.
+        let start = "start --mirror east-to-west --topics audit --dry-run --timeout 60s";
+        for kind in [Cut::Refused, Cut::Silent] {
+            for host in [SECOND_WEST_PORT, WEST_PORT] {
+                cut(host, &stage.east, kind);
+                stage.expect(WEST, start, 0, "1 topic would start").await;
+
+                network::change(BTreeMap::clear);
+                stage.settle().await;
+            }
+        }
+    });
+}
+
+#[test]
+fn start_is_rejected_if_no_process_reaches_the_source() {
+    play(async |stage| {
+        start_pair_with_spare_host(stage).await;
+        stage.start(SECOND_WEST).await;
+        leave_topic_undecided(stage).await;
+
+        stage.east.kill().await;
+        let start = "start --mirror east-to-west --topics audit --dry-run";
+        stage.expect(WEST, start, 1, "must be reachable").await;
     });
 }
