@@ -209,7 +209,14 @@ impl Partition {
         let has_turned = turn.fact.is_some() && turn.running().is_none_or(|turn| turn.round > 1);
         let may_have_been_standby = (cx.parts.config.pair.is_some() && has_turned)
             || earlier_turns(cx).is_direction_chosen(&self.name.topic);
-        let assumed = may_have_been_standby.then_some(aligned.source_log_start_offset);
+
+        // The source was active whenever the running turn copied a record. So if the destination
+        // has no older record, the source cannot have lost any of its records as the standby.
+        let has_only_this_turn = turn
+            .running()
+            .is_some_and(|turn| turn.written_from <= aligned.destination_log_start_offset);
+        let assumed = (may_have_been_standby && !has_only_this_turn)
+            .then_some(aligned.source_log_start_offset);
 
         if let Some(active_from) = noted.or(assumed) {
             let copy = aligned.destination_log_start_offset..aligned.destination_log_end_offset;

@@ -16,6 +16,7 @@ mod deleted_copies;
 mod failed_reads;
 mod failovers;
 mod kept_records;
+mod log_starts;
 mod masks;
 mod migration;
 mod misplaced;

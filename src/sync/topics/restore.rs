@@ -19,6 +19,7 @@ use truemirror_kafka::cluster::{Lane, Topics};
 use super::context::Context;
 use super::describe::at_destination;
 use super::hand_over;
+use super::role_changes::await_log_starts;
 use super::size_limit::raise_retention_bytes;
 use super::step_error::{StepError, refused_configs};
 use crate::configs::final_changes::{FinalChanges, Mismatches, Restorations};
@@ -89,9 +90,12 @@ async fn hand_to_clients(
     mut due: Vec<(Arc<str>, TopicValue)>,
 ) -> Result<(), StepError> {
     let requests = final_changes(context).await?;
-    let (plans, ()) = tokio::join!(
+    let first_attempts = due.iter().filter(|(_, record)| !record.last_round_made);
+    let activated = first_attempts.map(|(topic, _)| Arc::clone(topic)).collect();
+    let (plans, (), ()) = tokio::join!(
         plan_changes(context, &requests, &due),
-        sync_last_offsets(context, &due)
+        sync_last_offsets(context, &due),
+        await_log_starts(context, activated)
     );
     let plans = plans?;
 

@@ -13,8 +13,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::direction::MirrorPhase;
 use truemirror_domain::failback::planner::{Plan, TopicPlan};
@@ -32,6 +33,10 @@ use super::events::{Effect, Effects, Event};
 use super::schedule::RETRIES;
 use super::step_error::StepError;
 use super::table::TopicTable;
+use crate::jobs::polls::{PAUSES, Polls};
+
+/// How long a switch or failover waits for the log start offsets of its topics to be noted.
+const LOG_STARTS_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct RoleChanges {
@@ -206,6 +211,23 @@ async fn write(context: &Context, due: DueNotes) -> Result<(), StepError> {
         note_returns(context, pairing, due.returned).await?;
     }
     starts_noted
+}
+
+/// Notes the log start offsets of those `topics` that have none, before clients get the topics. A
+/// later note would count the records that clients have deleted since as lost by the standby, and
+/// the other cluster would keep them.
+///
+/// The wait is short, because it holds up a failover. Giving up is safe: [`RoleChanges`] keeps
+/// trying, and a late note only keeps more records.
+pub(super) async fn await_log_starts(context: &Context, mut topics: Vec<Arc<str>>) {
+    let model = context.states.model();
+    let noted = model.noted_topics(NoteKind::ActiveFrom, &context.mirror);
+    topics.retain(|name| !noted.contains(name));
+
+    let mut polls = Polls::new(PAUSES, LOG_STARTS_WAIT);
+    let attempts =
+        async { while note_log_starts(context, &topics).await.is_err() && polls.next().await {} };
+    timeout(LOG_STARTS_WAIT, Box::pin(attempts)).await.ok();
 }
 
 async fn note_log_starts(context: &Context, topics: &[Arc<str>]) -> Result<(), StepError> {

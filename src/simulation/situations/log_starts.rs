@@ -1,0 +1,63 @@
+//! Scenario tests that the standby follows the log start offsets of a cluster that has become
+//! active. It keeps only the records which that cluster had lost before.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::cut_off_process::{leave_topic_undecided, start_pair_with_spare_host};
+use super::play;
+use super::stage::{expire, log_of};
+use super::table::{EAST, WEST, start_pair};
+use crate::kafka::State;
+
+#[test]
+fn records_that_are_deleted_right_after_a_failover_leave_the_old_cluster_too() {
+    const LIST_OFFSETS: i16 = 2;
+
+    for outage in [200, 500, 1_000].map(Duration::from_millis) {
+        play(async |stage| {
+            start_pair(stage).await;
+            stage.east.kill().await;
+            stage.kill(EAST).await;
+
+            // `west` reports no offsets for a moment after the failover has been recorded.
+            let west = &stage.west;
+            let changes = west.state().changes;
+            let failing = async {
+                let is_recorded = |state: &mut State| (state.changes > changes).then_some(());
+                west.wait_for(Duration::from_secs(60), is_recorded).await;
+                west.state().faults.failing_api = Some(LIST_OFFSETS);
+                sleep(outage).await;
+                west.state().faults.failing_api = None;
+            };
+            let failing_over = async {
+                let failover = "failover --to west --yes";
+                stage.expect(WEST, failover, 0, "west is active").await;
+                expire(west, "invoices", 24);
+            };
+            tokio::join!(failing, failing_over);
+
+            stage.east.start();
+            stage.start(EAST).await;
+            stage.settle().await;
+            assert_eq!(log_of(&stage.east, "invoices").start(), 24, "{outage:?}");
+        });
+    }
+}
+
+#[test]
+fn a_topic_that_was_started_by_hand_follows_the_log_start_offset_after_a_restart() {
+    play(async |stage| {
+        start_pair_with_spare_host(stage).await;
+        leave_topic_undecided(stage).await;
+        let start = "start --mirror west-to-east --topics audit --yes";
+        stage.operate(EAST, start).await;
+
+        stage.kill(EAST).await;
+        expire(&stage.west, "audit", 24);
+        stage.start(EAST).await;
+        stage.settle().await;
+        assert_eq!(log_of(&stage.east, "audit").start(), 24);
+    });
+}
