@@ -184,8 +184,8 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<FillsUsed, String>) {
     (story.since(0), Err(faults.join(" | ")))
 }
 
-/// Runs `count` journeys, or as many as `TRUEMIRROR_JOURNEYS` says. If at least `count` journeys
-/// run, they must together use all of the `required` fill techniques.
+/// Runs `count` journeys, or as many as `TRUEMIRROR_JOURNEYS` says. The seeds below `count`, which
+/// CI runs, must together use all of the `required` fill techniques.
 fn assert_all_pass(kind: Kind, count: u64, required: &[(FillPhase, Fill)]) {
     let seeds = seeds::from_env("TRUEMIRROR_JOURNEYS", count);
     let taken = Mutex::new(FillsUsed::new());
@@ -208,8 +208,14 @@ fn assert_all_pass(kind: Kind, count: u64, required: &[(FillPhase, Fill)]) {
         result.map(|ways| taken.lock().unwrap().extend(ways))
     });
 
+    // Other seeds may miss a rare event by chance, which is no fault of the product.
+    let has_seeds_of_ci = seeds.start == 0 && seeds.end >= count;
+    if !has_seeds_of_ci {
+        return;
+    }
+
     assert!(
-        has_hit_takeover.into_inner() || seeds.end - seeds.start < count,
+        has_hit_takeover.into_inner(),
         "no broker has gone down during a takeover"
     );
 
@@ -219,7 +225,7 @@ fn assert_all_pass(kind: Kind, count: u64, required: &[(FillPhase, Fill)]) {
         .filter(|way| !taken.contains(*way))
         .collect();
     assert!(
-        missing.is_empty() || seeds.end - seeds.start < count,
+        missing.is_empty(),
         "no journey has taken these ways: {missing:?}"
     );
 }
