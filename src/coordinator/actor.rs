@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -55,6 +55,12 @@ pub(super) type Reply = Box<dyn FnOnce() + Send>;
 /// gets an error and retries.
 pub(super) struct Decision(pub(super) Box<dyn FnOnce(&mut Draft<'_>) -> Reply + Send>);
 
+pub(super) enum Request {
+    Decide(Decision),
+    /// Asks for the time of the partition's leader. The sender is dropped if that is unknown.
+    ReadClock(oneshot::Sender<i64>),
+}
+
 /// Identifies this process in the coordinator record.
 #[derive(Clone, Debug)]
 pub(super) struct ProcessIdentity {
@@ -72,7 +78,7 @@ pub(super) struct Actor {
     /// This process's in-memory copy of the state topic. It remembers the states of a deleted state
     /// topic, so that they can be restored to a new one.
     pub(super) model: ReadModel,
-    pub(super) decisions: mpsc::Receiver<Decision>,
+    pub(super) requests: mpsc::Receiver<Request>,
     pub(super) wall_clock_ms: fn() -> i64,
     /// Returns whether this actor still has its lease. The lease expires without contact with the
     /// group, because another process may have taken over. The actor never regains it, since its
@@ -83,7 +89,7 @@ pub(super) struct Actor {
 }
 
 impl Actor {
-    /// Runs until `stop`. Drops decisions while it loads, so that their callers retry.
+    /// Runs until `stop`. Drops requests while it loads, so that their callers retry.
     pub(super) async fn run(mut self, stop: CancellationToken) {
         let mut failures = 0_u32;
         let mut has_served = false;
@@ -91,7 +97,7 @@ impl Actor {
         loop {
             let loaded = tokio::select! {
                 () = stop.cancelled() => return,
-                loaded = load(&mut self.log, &mut self.decisions) => loaded,
+                loaded = load(&mut self.log, &mut self.requests) => loaded,
             };
             let outcome = match loaded {
                 // Another process has written its coordinator record since this actor last served.
@@ -103,7 +109,7 @@ impl Actor {
                     );
                     tokio::select! {
                         () = stop.cancelled() => return,
-                        () = refuse(&mut self.decisions, DEPOSED_PAUSE) => continue,
+                        () = refuse(&mut self.requests, DEPOSED_PAUSE) => continue,
                     }
                 }
                 Ok(mut shard) => {
@@ -159,7 +165,7 @@ impl Actor {
         while !(self.may_decide)() {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                () = refuse(&mut self.decisions, LEASE_PAUSE) => {}
+                () = refuse(&mut self.requests, LEASE_PAUSE) => {}
             }
         }
 
@@ -176,16 +182,16 @@ impl Actor {
         (self.report_loaded)(true);
 
         let mut repeat_at = Instant::now() + COORDINATOR_RECORD_INTERVAL;
-        let mut decisions = Vec::new();
+        let mut requests = Vec::new();
         loop {
             let received = tokio::select! {
                 biased;
                 () = stop.cancelled() => return Ok(()),
-                count = self.decisions.recv_many(&mut decisions, DECISIONS_PER_DRAFT) => {
+                count = self.requests.recv_many(&mut requests, DECISIONS_PER_DRAFT) => {
                     if count == 0 {
                         return Ok(());
                     }
-                    Some(std::mem::take(&mut decisions))
+                    Some(std::mem::take(&mut requests))
                 }
                 () = sleep_until(repeat_at) => None,
             };
@@ -199,7 +205,7 @@ impl Actor {
                         "lost contact with the group coordinator, rejecting state changes"
                     );
                 }
-                Some(decisions) => self.decide_and_append(shard, decisions).await?,
+                Some(requests) => self.serve_requests(shard, requests).await?,
                 None if !(self.may_decide)() => repeat_at = Instant::now() + LEASE_PAUSE,
                 None => {
                     let record = self.coordinator_record();
@@ -230,6 +236,31 @@ impl Actor {
         // The coordinator record comes last, because it marks the log as complete.
         records.extend(self.coordinator_record());
         self.log.append(shard, records).await
+    }
+
+    async fn serve_requests(
+        &mut self,
+        shard: &mut Shard,
+        requests: Vec<Request>,
+    ) -> Result<(), LogError> {
+        let mut decisions = Vec::new();
+        let mut clock_readers = Vec::new();
+        for request in requests {
+            match request {
+                Request::Decide(decision) => decisions.push(decision),
+                Request::ReadClock(reader) => clock_readers.push(reader),
+            }
+        }
+        self.decide_and_append(shard, decisions).await?;
+
+        if !clock_readers.is_empty()
+            && let Some(time_ms) = self.log.broker_time_ms().await?
+        {
+            for reader in clock_readers {
+                let _caller_gone = reader.send(time_ms);
+            }
+        }
+        Ok(())
     }
 
     /// Decides all `decisions` on one draft, appends its records, and only then responds.
@@ -312,10 +343,10 @@ impl Actor {
     }
 }
 
-/// Loads the log, and drops decisions in the meantime.
+/// Loads the log, and drops requests in the meantime.
 async fn load(
     log: &mut StateLog,
-    decisions: &mut mpsc::Receiver<Decision>,
+    requests: &mut mpsc::Receiver<Request>,
 ) -> Result<Shard, LogError> {
     let loading = log.load();
     tokio::pin!(loading);
@@ -323,18 +354,18 @@ async fn load(
         tokio::select! {
             biased;
             loaded = &mut loading => return loaded,
-            Some(_dropped) = decisions.recv() => {}
+            Some(_dropped) = requests.recv() => {}
         }
     }
 }
 
-/// Drops all incoming decisions until `pause` has elapsed.
-async fn refuse(decisions: &mut mpsc::Receiver<Decision>, pause: Duration) {
+/// Drops all incoming requests until `pause` has elapsed.
+async fn refuse(requests: &mut mpsc::Receiver<Request>, pause: Duration) {
     let until = Instant::now() + pause;
     loop {
         tokio::select! {
             () = sleep_until(until) => return,
-            Some(_dropped) = decisions.recv() => {}
+            Some(_dropped) = requests.recv() => {}
         }
     }
 }

@@ -14,7 +14,7 @@ use truemirror_domain::state_topic::notes::{NoteKey, NoteKind};
 use truemirror_domain::state_topic::route;
 
 use super::Coordinators;
-use super::actor::Decision;
+use super::actor::{Decision, Request};
 
 /// The delay between the mark and the removal. All processes must see the mark first, or they would
 /// write the removed state records again.
@@ -99,7 +99,7 @@ impl Coordinators {
                 Box::new(|| {})
             }));
             // If the queue is full, the next call retries.
-            let _sent = shard.decisions.try_send(removal);
+            let _sent = shard.requests.try_send(Request::Decide(removal));
         }
     }
 }

@@ -27,7 +27,7 @@ use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 use truemirror_wire::schema::Request;
 
-use super::actor::Decision;
+use super::actor::{self, Decision};
 use super::model::ReadModel;
 use super::pairing::Pairings;
 use super::upstream::read_to_end;
@@ -65,7 +65,7 @@ pub type ReadResponse =
 /// The channel to the actor of a state partition that this process coordinates.
 #[derive(Clone, Debug)]
 pub(super) struct ShardHandle {
-    pub(super) decisions: mpsc::Sender<Decision>,
+    pub(super) requests: mpsc::Sender<actor::Request>,
     /// [How often](truemirror_kafka::membership::Membership::gaps) this process may have missed a
     /// generation of the group, as counted when the actor started. If the count has risen since,
     /// another process may have coordinated the partition in between.
@@ -158,18 +158,6 @@ impl Handle {
         shard_index: impl FnOnce(i32) -> i32 + Send,
         act: impl FnOnce(&mut Draft<'_>) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
-        let shard_count = self.model.partitions();
-        if shard_count == 0 {
-            return Err(Unavailable::NoCoordinator);
-        }
-        let decisions = {
-            let shards = self.shards.borrow();
-            let shard = shards
-                .get(&shard_index(shard_count))
-                .ok_or(Unavailable::NoCoordinator)?;
-            shard.decisions.clone()
-        };
-
         let (response, receiver) = oneshot::channel();
         let decision = Decision(Box::new(move |draft| {
             let outcome = act(draft);
@@ -178,13 +166,45 @@ impl Handle {
             })
         }));
 
-        decisions.try_send(decision).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => Unavailable::Busy,
-            mpsc::error::TrySendError::Closed(_) => Unavailable::NoCoordinator,
-        })?;
+        self.send(shard_index, actor::Request::Decide(decision))?;
         // The actor drops a request while it loads, while it has lost contact with the group, and
         // after a failed append.
         receiver.await.map_err(|_| Unavailable::Loading)
+    }
+
+    fn send(
+        &self,
+        shard_index: impl FnOnce(i32) -> i32,
+        request: actor::Request,
+    ) -> Result<(), Unavailable> {
+        let shard_count = self.model.partitions();
+        if shard_count == 0 {
+            return Err(Unavailable::NoCoordinator);
+        }
+
+        let shards = self.shards.borrow();
+        let shard = shards
+            .get(&shard_index(shard_count))
+            .ok_or(Unavailable::NoCoordinator)?;
+        shard
+            .requests
+            .try_send(request)
+            .map_err(|error| match error {
+                mpsc::error::TrySendError::Full(_) => Unavailable::Busy,
+                mpsc::error::TrySendError::Closed(_) => Unavailable::NoCoordinator,
+            })
+    }
+
+    /// The time of a destination broker, in milliseconds since 1970. It is known only to the
+    /// coordinator of the mirror, and only if truemirror may write control records.
+    #[doc(hidden)]
+    pub async fn broker_time_ms(&self, mirror: &str) -> Option<i64> {
+        let (response, receiver) = oneshot::channel();
+        let shard_index = |count| route::of_mirror(mirror, count);
+
+        self.send(shard_index, actor::Request::ReadClock(response))
+            .ok()?;
+        receiver.await.ok()
     }
 
     /// Runs `act` in the actor whose state partition has the mirror's own state record. Returns

@@ -15,7 +15,7 @@ use truemirror_domain::state_topic::values::StateRecord;
 use truemirror_kafka::membership::Membership;
 use truemirror_metrics::Metrics;
 
-use super::actor::Decision;
+use super::actor::{Decision, Request};
 use super::handle::{Handle, ShardHandle};
 use super::model::ReadModel;
 
@@ -51,8 +51,8 @@ impl InMemory {
         metrics: Metrics,
         mut next_fate: impl FnMut() -> RequestScript + Send + 'static,
     ) -> Handle {
-        let (decisions, mut queue) = mpsc::channel::<Decision>(64);
-        let shards = BTreeMap::from([(0, ShardHandle { decisions, gaps: 0 })]);
+        let (requests, mut queue) = mpsc::channel(64);
+        let shards = BTreeMap::from([(0, ShardHandle { requests, gaps: 0 })]);
         let handle = Handle {
             shards: watch::Sender::new(Arc::new(shards)).subscribe(),
             loaded: watch::Sender::new(BTreeSet::from([0])).subscribe(),
@@ -69,7 +69,12 @@ impl InMemory {
 
         let states = self.clone();
         inner.tasks.spawn(async move {
-            while let Some(decision) = queue.recv().await {
+            while let Some(request) = queue.recv().await {
+                // There is no broker, so its time is unknown.
+                let Request::Decide(decision) = request else {
+                    continue;
+                };
+
                 let fate = next_fate();
                 sleep(fate.delay).await;
                 if fate.is_carried_out {

@@ -94,7 +94,7 @@ use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 
-use self::actor::{Actor, Decision, ProcessIdentity};
+use self::actor::{Actor, ProcessIdentity, Request};
 pub use self::compaction::compaction_notes;
 pub use self::decisions::FillTopic;
 pub use self::earlier::Earlier;
@@ -438,8 +438,8 @@ impl Coordinators {
                 continue;
             }
             let stop_actor = stop.child_token();
-            let (decisions, queue) = mpsc::channel(QUEUE_CAPACITY);
-            shards.insert(*index, ShardHandle { decisions, gaps });
+            let (requests, queue) = mpsc::channel(QUEUE_CAPACITY);
+            shards.insert(*index, ShardHandle { requests, gaps });
             running.insert(*index, stop_actor.clone());
             let index = *index;
             let actor = self.actor(id, index, queue, gaps);
@@ -458,7 +458,7 @@ impl Coordinators {
         &self,
         id: TopicId,
         index: i32,
-        decisions: mpsc::Receiver<Decision>,
+        requests: mpsc::Receiver<Request>,
         gaps: u64,
     ) -> Actor {
         let parts = &self.parts;
@@ -481,7 +481,7 @@ impl Coordinators {
                 parts.metrics.clone(),
             ),
             model: self.model.clone(),
-            decisions,
+            requests,
             wall_clock_ms: parts.wall_clock_ms,
             // The lease (the time for which the last heartbeat vouches for our assignment) must be
             // read first. After a missed generation, `gaps` rises before the lease is renewed. So a
