@@ -43,6 +43,7 @@ use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
 use truemirror_domain::topics::desired::{ConfigChange, Values};
 use truemirror_domain::topics::read_fence::ReadFences;
 use truemirror_domain::topics::restoration::RecordedConfigs;
+use truemirror_domain::topics::wipe::WipeChange;
 use truemirror_domain::types::TopicId;
 
 use super::handle::{Handle, Unavailable};
@@ -471,6 +472,18 @@ decisions! {
     #[doc(hidden)]
     fn note_selection(draft, mirror: &Arc<str>, selection: SelectionNote) -> () {
         draft.note_selection(mirror, selection);
+    }
+
+    /// Stores or removes the note that the source looks wiped.
+    #[doc(hidden)]
+    fn change_wipe(draft, mirror: &Arc<str>, change: WipeChange) -> () {
+        draft.change_wipe(mirror, change);
+    }
+
+    /// Records when the mirror first had these topics.
+    #[doc(hidden)]
+    fn note_first_seen(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, now_ms: i64) -> () {
+        draft.note_first_seen(mirror, topics, now_ms);
     }
 
     /// Records that an operator has restarted mirroring while applications were using the

@@ -7,15 +7,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::Shard;
 use truemirror_domain::state_topic::notes::{Note, NoteKind, notes_about};
-use truemirror_domain::state_topic::unmirrored::{KeptCopy, OldRecords, Outlook, UnmirroredCause};
+use truemirror_domain::state_topic::unmirrored::{
+    KeptCopy, OldRecords, Outlook, UnmirroredCause, Wipe,
+};
 use truemirror_domain::topics::unmirrored::Survivor;
-use truemirror_domain::types::TopicId;
+use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::Metadata;
+use truemirror_wire::reason_text;
 
 use super::model::ReadModel;
 use super::pair_records::PairRecords;
+
+const RECREATED: &str = "the topic was deleted and created again on the source, and the \
+                         destination still has the old records";
+const RECREATED_REMEDY: &str = "to review them and mirror the new topic, run truemirror recover";
 
 impl ReadModel {
     #[doc(hidden)]
@@ -63,6 +71,35 @@ impl ReadModel {
         }
     }
 
+    /// The text that says why a recreated topic is not being mirrored.
+    #[doc(hidden)]
+    pub fn replacement_reason(&self, mirror: &Arc<str>, topic: &Arc<str>) -> String {
+        let mut reason = Reason::new(Code::SourceTopicRecreated, RECREATED);
+        if self.replacement(mirror, topic).awaits_operator() {
+            reason = reason
+                .with_remedy(RECREATED_REMEDY)
+                .with_command(mirror, topic);
+        }
+        reason_text::encode(&reason)
+    }
+
+    /// The partitions of the recreated topics whose old copies wait for an operator. They count as
+    /// FAILED, although no process owns them.
+    #[doc(hidden)]
+    pub fn unreplaced_partitions(&self, mirror: &Arc<str>) -> BTreeSet<TopicPartition> {
+        let mut partitions = BTreeSet::new();
+        for topic in self.unmirrored_for(mirror, UnmirroredCause::Recreated) {
+            if let Some(Note::KeptCopy(copy)) = self.note(&NoteKind::KeptCopy.of(mirror, &topic))
+                && copy.outlook.awaits_operator()
+            {
+                // Every topic has partition 0, even if its copy has not been read yet.
+                let indexes = copy.contents.partitions.into_keys().chain([0]);
+                partitions.extend(indexes.map(|index| TopicPartition::of(&topic, index)));
+            }
+        }
+        partitions
+    }
+
     /// Describes the records that were saved from the old copies of recreated topics, by the name
     /// of the topic that they were saved to (the *rescue topic*).
     #[doc(hidden)]
@@ -80,18 +117,15 @@ impl ReadModel {
         !self.shards_where(has_note).is_empty()
     }
 
-    /// If the source has lost all recorded topics at once, returns the IDs stored in
-    /// [`Note::SourceWiped`].
     #[doc(hidden)]
-    pub fn wiped_topics(&self, mirror: &Arc<str>) -> Option<Vec<TopicId>> {
+    pub fn wipe(&self, mirror: &Arc<str>) -> Option<Wipe> {
         match self.note(&NoteKind::SourceWiped.of_mirror(mirror))? {
-            Note::SourceWiped(topics) => Some(topics),
+            Note::SourceWiped(wipe) => Some(wipe),
             _ => None,
         }
     }
 
-    /// Looks for a survivor in the `source`'s metadata. The topics that the opposite mirror
-    /// (`pair`) has recorded count too.
+    /// Like [`Self::listed_survivor`], but no topic counts while the source looks wiped.
     #[doc(hidden)]
     pub fn survivor(
         &self,
@@ -99,10 +133,21 @@ impl ReadModel {
         pair: Option<PairRecords<'_>>,
         source: &Metadata,
     ) -> Survivor {
-        if self.wiped_topics(mirror).is_some() {
+        if self.wipe(mirror).is_some() {
             return Survivor::None;
         }
+        self.listed_survivor(mirror, pair, source)
+    }
 
+    /// Looks for a survivor in the `source`'s metadata. The topics that the opposite mirror
+    /// (`pair`) has recorded count too.
+    #[doc(hidden)]
+    pub fn listed_survivor(
+        &self,
+        mirror: &Arc<str>,
+        pair: Option<PairRecords<'_>>,
+        source: &Metadata,
+    ) -> Survivor {
         let own = self.pick_all_topics(mirror, |record| Some(record.source_topic_id));
         let of_pair = pair.and_then(|pair| {
             Some(

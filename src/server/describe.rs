@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use truemirror_coordinator::PendingFinalSyncs;
 use truemirror_coordinator::messages::refused;
-use truemirror_domain::reasons::{Code, Reason, with_command};
+use truemirror_domain::reasons::with_command;
 use truemirror_domain::shard::Refusal;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
@@ -27,11 +27,6 @@ use truemirror_wire::reason_text;
 use truemirror_wire::switch_record::SwitchFields;
 
 use super::mirror_service::MirrorService;
-
-/// The reason shown for a recreated source topic whose old copy has not been replaced yet.
-const RECREATED: &str = "the topic was deleted and created again on the source, and the \
-                         destination still has the old records";
-const RECREATED_REMEDY: &str = "to review them and mirror the new topic, run truemirror recover";
 
 /// The reason shown for a new source topic that was not mirrored yet when a stop was requested, and
 /// is mirrored first.
@@ -219,26 +214,19 @@ impl MirrorService {
         mirror: &Arc<str>,
         topic: &Arc<str>,
     ) -> DescribedMirrorPartition {
-        let awaits_operator = self
-            .states
-            .model()
-            .replacement(mirror, topic)
-            .awaits_operator();
-        let reason = Reason::new(Code::SourceTopicRecreated, RECREATED);
-        let (state, reason) = if awaits_operator {
-            let reason = reason
-                .with_remedy(RECREATED_REMEDY)
-                .with_command(mirror, topic);
-            (PartitionState::Failed, reason)
+        let model = self.states.model();
+        let awaits_operator = model.replacement(mirror, topic).awaits_operator();
+        let state = if awaits_operator {
+            PartitionState::Failed
         } else {
-            (PartitionState::LogTruncation, reason)
+            PartitionState::LogTruncation
         };
 
         DescribedMirrorPartition {
             partition_index: 0,
             state_value: state.name().into(),
             retry_attempt: if awaits_operator { -1 } else { 0 },
-            error_message: Some(reason_text::encode(&reason).into()),
+            error_message: Some(model.replacement_reason(mirror, topic).into()),
             state_epoch: -1,
             ..DescribedMirrorPartition::default()
         }

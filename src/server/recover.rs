@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::shard::{PartitionWrite, Refusal};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -26,6 +28,16 @@ use super::call_error::{CallError, topic_result};
 use super::mirror_service::MirrorService;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The topics for which the command accepts a risk.
+struct Accepted {
+    /// Their repairs may run although a safety check has blocked them.
+    given_up: BTreeSet<Arc<str>>,
+    /// `truemirror finish` may go ahead without their end offsets.
+    unread: BTreeSet<Arc<str>>,
+    /// They were deleted on purpose, although the source looks wiped.
+    wiped: BTreeSet<Arc<str>>,
+}
 
 impl MirrorService {
     pub(super) async fn recover(
@@ -62,17 +74,23 @@ impl MirrorService {
             .into_iter()
             .map(|topic| topic.topic_name)
             .collect();
+
+        // There is nothing to retry in a topic that the source has lost.
+        let wiped = self.wiped_topics(&mirror, &requested).await;
+        failed.retain(|(key, _)| !wiped.contains(&key.partition.topic));
+
         let retried = failed
             .iter()
             .map(|(key, _)| Arc::clone(&key.partition.topic))
             .collect();
-        let unread = self.unread_ends(&mirror, &requested - &retried).await;
+        let unread = self
+            .unread_ends(&mirror, &(&requested - &retried) - &wiped)
+            .await;
 
         let mut outcomes: BTreeMap<Arc<str>, Result<(), CallError>> = BTreeMap::new();
         let mut remarks: BTreeMap<Arc<str>, TopicRemark> = BTreeMap::new();
         for name in requested {
-            let acceptance = unread
-                .contains(&name)
+            let acceptance = (unread.contains(&name) || wiped.contains(&name))
                 .then_some(TopicRemark::AcknowledgesFinding);
             if let Some(remark) = self.pending_acknowledgement(&mirror, &name).or(acceptance) {
                 remarks.insert(Arc::clone(&name), remark);
@@ -123,14 +141,13 @@ impl MirrorService {
             to_acknowledge.retain(|topic| {
                 request.forwarded || with_findings.contains(topic) || given_up.contains(topic)
             });
+            let accepted = Accepted {
+                given_up,
+                unread,
+                wiped,
+            };
             let acknowledged = self
-                .acknowledge(
-                    &mirror,
-                    &to_acknowledge,
-                    given_up,
-                    unread,
-                    request.forwarded,
-                )
+                .acknowledge(&mirror, &to_acknowledge, accepted, request.forwarded)
                 .await;
             if let Err(error) = acknowledged {
                 for topic in to_acknowledge {
@@ -209,16 +226,40 @@ impl MirrorService {
         }
     }
 
-    /// Records three things in the state topic: the findings of `topics` are acknowledged, the
-    /// repairs of `given_up` may run although a safety check has blocked them, and `truemirror
-    /// finish` may go ahead without the end offsets of `unread`. If another process writes the
-    /// mirror's state, the request is forwarded to it, but only once.
+    /// Returns those of `topics` that a source which looks wiped does not have now.
+    async fn wiped_topics(
+        &self,
+        mirror: &Arc<str>,
+        topics: &BTreeSet<Arc<str>>,
+    ) -> BTreeSet<Arc<str>> {
+        let model = self.states.model();
+        let sources = model.wipe(mirror).and(self.sources.as_ref());
+        let Some(listing) = sources.and_then(|sources| sources.list(mirror)) else {
+            return BTreeSet::new();
+        };
+        let Listing::Topics(listed) = listing.await else {
+            return BTreeSet::new();
+        };
+
+        // Right after a switch, only the reverse mirror has a state record of a topic.
+        let mut copied = model.unstopped_topics(mirror);
+        if let Some(pairing) = self.states.pairing(mirror) {
+            copied.extend(pairing.plan().topics_at(Direction::Source).cloned());
+        }
+        let lost = topics.intersection(&copied);
+        lost.filter(|name| !listed.contains_key(*name))
+            .cloned()
+            .collect()
+    }
+
+    /// Records in the state topic that the findings of `topics` are acknowledged, and what else is
+    /// `accepted`. If another process writes the mirror's state, the request is forwarded to it,
+    /// but only once.
     async fn acknowledge(
         &self,
         mirror: &Arc<str>,
         topics: &[Arc<str>],
-        given_up: BTreeSet<Arc<str>>,
-        unread: BTreeSet<Arc<str>>,
+        accepted: Accepted,
         is_forwarded: bool,
     ) -> Result<(), CallError> {
         if topics.is_empty() {
@@ -242,7 +283,15 @@ impl MirrorService {
             });
         }
 
+        let Accepted {
+            given_up,
+            unread,
+            wiped,
+        } = accepted;
         self.states.allow_repairs(mirror, given_up).await?;
+        self.states
+            .set_notes(mirror, Vec::from_iter(wiped), Note::Acknowledged)
+            .await?;
         self.states
             .set_notes(mirror, Vec::from_iter(unread), Note::UnreadEndsAccepted)
             .await?;

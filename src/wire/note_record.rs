@@ -21,7 +21,7 @@
 //! | `Finished` | 1 at partition 0 if the destination stays active |
 //! | `Quota` | the bits of the float at partition 0 |
 //! | `Expired` | the first offset at each partition p, and the end at partition -1 - p |
-//! | `ExcessBytes`, `Replicas`, `FailoverTime`, `OtherStateTopic` | the number at partition 0 |
+//! | `ExcessBytes`, `Replicas`, `FailoverTime`, `FirstSeen`, `OtherStateTopic` | the number at partition 0 |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -114,6 +114,7 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::ReadFence => 97,
         NoteKind::EpochsNotRaised => 98,
         NoteKind::TakenBack => 99,
+        NoteKind::FirstSeen => 100,
     }
 }
 
@@ -190,10 +191,7 @@ fn encode_value(key: &NoteKey, note: &Note) -> Result<Option<Bytes>, EncodeError
             let reason = Arc::clone(reason);
             encode_fields(&EpochsNotRaisedFields { reason }).map(Some)
         }
-        Note::SourceWiped(topics) => encode_fields(&WipedFields {
-            topics: topics.clone(),
-        })
-        .map(Some),
+        Note::SourceWiped(wipe) => encode_fields(&WipedFields::of(wipe)).map(Some),
         _ => state_record::encode(&as_type_10(key, pack(note))).map(|(_, value)| value),
     }
 }
@@ -255,7 +253,7 @@ fn decode_value(
         }
         NoteKind::SourceWiped => {
             let fields: WipedFields = decode_fields(type_id, value)?;
-            Some(Note::SourceWiped(fields.topics))
+            Some(Note::SourceWiped(fields.into_note()))
         }
         _ => match state_record::decode(Some(key_of_type_10), Some(value))?.value {
             Some(StateValue::Group(GroupValue::Inherited(numbers))) => unpack(kind, numbers),
@@ -334,7 +332,7 @@ fn pack(note: &Note) -> Option<Numbers> {
         Note::Finished(Side::Source) => Numbers::new(),
         Note::Finished(Side::Destination) => [(ONLY_SLOT, DESTINATION_IS_ACTIVE)].into(),
         Note::ExcessBytes(bytes) => [(ONLY_SLOT, *bytes)].into(),
-        Note::FailoverTime(time_ms) => [(ONLY_SLOT, *time_ms)].into(),
+        Note::FailoverTime(time_ms) | Note::FirstSeen(time_ms) => [(ONLY_SLOT, *time_ms)].into(),
         Note::Replicas(factor) => [(ONLY_SLOT, i64::from(*factor))].into(),
         Note::OtherStateTopic(id) => [(ONLY_SLOT, i64::from_be_bytes(id.0))].into(),
     })
@@ -419,6 +417,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
             Note::Expired(ranges.collect())
         }
         NoteKind::ExcessBytes => Note::ExcessBytes(i64::from_be_bytes(take(ONLY_SLOT))),
+        NoteKind::FirstSeen => Note::FirstSeen(i64::from_be_bytes(take(ONLY_SLOT))),
         NoteKind::FailoverTime => Note::FailoverTime(i64::from_be_bytes(take(ONLY_SLOT))),
         NoteKind::Replicas => Note::Replicas(i64::from_be_bytes(take(ONLY_SLOT)).try_into().ok()?),
         NoteKind::OtherStateTopic => Note::OtherStateTopic(ShortId(take(ONLY_SLOT))),
@@ -538,6 +537,7 @@ mod tests {
             (Note::Revived, 93, [].into()),
             (Note::Resumed, 94, [].into()),
             (Note::TakenBack, 99, [].into()),
+            (Note::FirstSeen(5), 100, [(0, 5)].into()),
             (Note::UnreadEndsAccepted, 89, [].into()),
             (Note::CommitsAhead, 72, [].into()),
             (Note::Quota(QuotaValue(2.0)), 50, [(0, 1 << 62)].into()),

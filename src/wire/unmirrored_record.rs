@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::unmirrored::{
-    Contents, CopyRescue, KeepReason, KeptCopy, LeftFence, OldRecords, Outlook, PartitionContents,
-    SavedRecords, Unmirrored, UnmirroredCause,
+    Consumption, Contents, CopyRescue, KeepReason, KeptCopy, LeftFence, OldRecords, Outlook,
+    PartitionContents, SavedRecords, Unmirrored, UnmirroredCause, Wipe, WipeExtent,
 };
 use truemirror_domain::types::TopicId;
 
@@ -35,8 +35,17 @@ const TOO_LARGE: i8 = 18;
 const UNREAD_RECORDS: i8 = 19;
 const UNLIMITED_RETENTION: i8 = 20;
 const ERROR: i8 = 21;
+const CONSUMPTION_UNKNOWN: i8 = 22;
+const SUBSCRIBER: i8 = 23;
+const SOURCE_BEHIND: i8 = 24;
+
+const NOT_READ: i8 = 0;
+const CONSUMED: i8 = 1;
+const UNREAD: i8 = 2;
+const READ_TOO_LATE: i8 = 3;
 
 const NO_OFFSET: i64 = -1;
+const NO_TIME: i64 = 0;
 
 wire_struct! {
     /// Value of type 90: why and since when a topic is no longer mirrored.
@@ -75,6 +84,19 @@ wire_struct! {
         /// The same for the records that clients wrote to the copy, which the source never had.
         own_records_topic: Option<Arc<str>> [0..],
     }
+    tagged {
+        0 => consumption: ConsumptionFields [0..],
+        /// When the last subscriber was found to have left, or 0.
+        1 => unsubscribed_ms: i64 [0..],
+    }
+}
+
+wire_struct! {
+    pub struct ConsumptionFields {
+        kind: i8 [0..],
+        /// The group that had not consumed all records.
+        group: Option<Arc<str>> [0..],
+    }
 }
 
 wire_struct! {
@@ -110,10 +132,13 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// Value of type 95: the ids of topics that disappeared from the source together with all other
-    /// mirrored topics, so the cluster may have been wiped.
+    /// Value of type 95: the ids of topics that the source has lost in what may be a wipe.
     pub struct WipedFields {
         topics: Vec<TopicId> [0..],
+    }
+    tagged {
+        /// The source has lost most of the mirrored topics, but not all.
+        0 => has_survivors: bool [0..],
     }
 }
 
@@ -147,6 +172,48 @@ impl UnmirroredFields {
                 source: self.source_topic_id,
                 destination: self.destination_topic_id,
             },
+        }
+    }
+}
+
+impl WipedFields {
+    pub(crate) fn of(wipe: &Wipe) -> Self {
+        Self {
+            topics: wipe.topics.clone(),
+            has_survivors: wipe.extent == WipeExtent::MostTopics,
+        }
+    }
+
+    pub(crate) fn into_note(self) -> Wipe {
+        let extent = if self.has_survivors {
+            WipeExtent::MostTopics
+        } else {
+            WipeExtent::AllTopics
+        };
+        Wipe {
+            extent,
+            topics: self.topics,
+        }
+    }
+}
+
+impl ConsumptionFields {
+    fn of(consumption: Option<&Consumption>) -> Self {
+        let (kind, group) = match consumption {
+            None => (NOT_READ, None),
+            Some(Consumption::Complete) => (CONSUMED, None),
+            Some(Consumption::UnreadBy(group)) => (UNREAD, Some(Arc::clone(group))),
+            Some(Consumption::Unknown) => (READ_TOO_LATE, None),
+        };
+        Self { kind, group }
+    }
+
+    fn into_consumption(self) -> Option<Consumption> {
+        match self.kind {
+            NOT_READ => None,
+            CONSUMED => Some(Consumption::Complete),
+            UNREAD => Some(Consumption::UnreadBy(self.group.unwrap_or_default())),
+            _ => Some(Consumption::Unknown),
         }
     }
 }
@@ -190,6 +257,8 @@ impl KeptCopyFields {
             subscribers: copy.subscribers.clone(),
             old_records_topic: rescue.map(|rescue| Arc::clone(&rescue.old_records)),
             own_records_topic: rescue.map(|rescue| Arc::clone(&rescue.own_records)),
+            consumption: ConsumptionFields::of(copy.consumption.as_ref()),
+            unsubscribed_ms: copy.unsubscribed_ms.unwrap_or(NO_TIME),
         }
     }
 
@@ -215,6 +284,8 @@ impl KeptCopyFields {
                 .first_offset_checksums
                 .map(|sums| sums.into_iter().collect()),
             subscribers: self.subscribers,
+            unsubscribed_ms: (self.unsubscribed_ms != NO_TIME).then_some(self.unsubscribed_ms),
+            consumption: self.consumption.into_consumption(),
             rescue: rescue_topics.map(|(old_records, own_records)| CopyRescue {
                 old_records,
                 own_records,
@@ -246,6 +317,9 @@ impl OutlookFields {
             Outlook::Kept(KeepReason::TooLarge) => (TOO_LARGE, None),
             Outlook::Kept(KeepReason::UnreadRecords(group)) => (UNREAD_RECORDS, Some(group)),
             Outlook::Kept(KeepReason::UnlimitedRetention) => (UNLIMITED_RETENTION, None),
+            Outlook::Kept(KeepReason::ConsumptionUnknown) => (CONSUMPTION_UNKNOWN, None),
+            Outlook::Kept(KeepReason::Subscriber(group)) => (SUBSCRIBER, Some(group)),
+            Outlook::Kept(KeepReason::SourceBehind) => (SOURCE_BEHIND, None),
             Outlook::Kept(KeepReason::Error(error)) => (ERROR, Some(error)),
         };
         Self {
@@ -271,6 +345,9 @@ impl OutlookFields {
             TOO_LARGE => KeepReason::TooLarge,
             UNREAD_RECORDS => KeepReason::UnreadRecords(detail),
             UNLIMITED_RETENTION => KeepReason::UnlimitedRetention,
+            CONSUMPTION_UNKNOWN => KeepReason::ConsumptionUnknown,
+            SUBSCRIBER => KeepReason::Subscriber(detail),
+            SOURCE_BEHIND => KeepReason::SourceBehind,
             ERROR => KeepReason::Error(detail),
             _ => return Outlook::Unknown,
         })
@@ -333,6 +410,9 @@ pub(crate) fn examples() -> Vec<(truemirror_domain::state_topic::notes::Note, u8
         KeepReason::UnreadRecords("c".into()),
         KeepReason::UnlimitedRetention,
         KeepReason::Error("d".into()),
+        KeepReason::ConsumptionUnknown,
+        KeepReason::Subscriber("e".into()),
+        KeepReason::SourceBehind,
     ];
     let outlooks = [Outlook::Unknown, Outlook::Expires(7), Outlook::Replacing]
         .into_iter()
@@ -357,6 +437,8 @@ pub(crate) fn examples() -> Vec<(truemirror_domain::state_topic::notes::Note, u8
         },
         first_offset_checksums: Some([3, -4].into()),
         subscribers: vec!["billing".into()],
+        unsubscribed_ms: Some(8),
+        consumption: Some(Consumption::UnreadBy("audit".into())),
         rescue: Some(CopyRescue {
             old_records: "old".into(),
             own_records: "own".into(),
@@ -367,11 +449,23 @@ pub(crate) fn examples() -> Vec<(truemirror_domain::state_topic::notes::Note, u8
         principals: vec!["User:shop".into()],
     };
 
+    let consumed = |consumption| KeptCopy {
+        consumption: Some(consumption),
+        ..KeptCopy::default()
+    };
+    let wipe = |extent| Wipe {
+        extent,
+        topics: vec![ids.source],
+    };
+
     let others = [
+        (Note::KeptCopy(consumed(Consumption::Complete)), 91),
+        (Note::KeptCopy(consumed(Consumption::Unknown)), 91),
         (Note::KeptCopy(copy), 91),
         (Note::KeptCopy(KeptCopy::default()), 91),
         (Note::OldRecords(OldRecords::default()), 92),
-        (Note::SourceWiped(vec![ids.source]), 95),
+        (Note::SourceWiped(wipe(WipeExtent::AllTopics)), 95),
+        (Note::SourceWiped(wipe(WipeExtent::MostTopics)), 95),
         (Note::LeftFence(fence), 96),
     ];
     causes

@@ -197,6 +197,7 @@ impl Draft<'_> {
         if self.topic(mirror, topic).is_some() {
             self.put(topic_key(mirror, topic), None);
             self.remove_note(NoteKind::SourceRetention.of(mirror, topic));
+            self.remove_note(NoteKind::FirstSeen.of(mirror, topic));
         }
     }
 

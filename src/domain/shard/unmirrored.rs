@@ -9,6 +9,7 @@ use super::Draft;
 use crate::state_topic::notes::{Note, NoteKind};
 use crate::state_topic::switch::SwitchStep;
 use crate::state_topic::unmirrored::{KeptCopy, Outlook, Unmirrored, UnmirroredCause};
+use crate::topics::wipe::WipeChange;
 
 /// A new note for a topic, or the removal of its note.
 #[derive(Clone, Debug)]
@@ -61,6 +62,14 @@ impl Draft<'_> {
             return;
         }
 
+        // The change may have been decided before the wipe was noted.
+        let has_note = |key| self.note(&key).is_some();
+        let is_part_of_wipe = has_note(NoteKind::SourceWiped.of_mirror(mirror))
+            && !has_note(NoteKind::Acknowledged.of(mirror, &topic));
+        if note.cause == UnmirroredCause::Deleted && is_part_of_wipe {
+            return;
+        }
+
         // The topic is now unmirrored for a new cause. The contents of its copy are unchanged. But
         // the plan for the copy (`outlook`), and any approval to remove its records, applied only
         // to the previous cause.
@@ -75,6 +84,42 @@ impl Draft<'_> {
         }
         self.remove_note(NoteKind::RepairAllowed.of(mirror, &topic));
         self.set_note(mirror, &topic, Note::Unmirrored(note));
+    }
+
+    /// Stores or removes the note that the source looks wiped.
+    #[doc(hidden)]
+    pub fn change_wipe(&mut self, mirror: &Arc<str>, change: WipeChange) {
+        let WipeChange::Note {
+            wipe,
+            recently_deleted,
+        } = change
+        else {
+            return self.remove_note(NoteKind::SourceWiped.of_mirror(mirror));
+        };
+        if !self.may_have_notes(mirror) {
+            return;
+        }
+
+        self.set_note(mirror, &Arc::default(), Note::SourceWiped(wipe));
+        for topic in recently_deleted {
+            let cause = self.unmirrored(mirror, &topic).map(|note| note.cause);
+            if cause == Some(UnmirroredCause::Deleted) {
+                self.remove_unmirrored(mirror, &topic);
+            }
+        }
+    }
+
+    /// Stores `now_ms` as the time at which the mirror first had these topics, unless it has one.
+    #[doc(hidden)]
+    pub fn note_first_seen(&mut self, mirror: &Arc<str>, topics: Vec<Arc<str>>, now_ms: i64) {
+        for topic in topics {
+            let is_recorded =
+                self.topic(mirror, &topic).is_some() && !self.has_ended(mirror, &topic);
+            let is_noted = self.note(&NoteKind::FirstSeen.of(mirror, &topic)).is_some();
+            if is_recorded && !is_noted && self.may_have_notes(mirror) {
+                self.set_note(mirror, &topic, Note::FirstSeen(now_ms));
+            }
+        }
     }
 
     fn kept_copy(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&KeptCopy> {
@@ -113,6 +158,12 @@ impl Draft<'_> {
     }
 
     pub(super) fn remove_unmirrored(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
+        if self
+            .unmirrored(mirror, topic)
+            .is_some_and(Unmirrored::hides_records)
+        {
+            self.remove_note(NoteKind::Acknowledged.of(mirror, topic));
+        }
         self.remove_note(NoteKind::Unmirrored.of(mirror, topic));
         self.remove_note(NoteKind::KeptCopy.of(mirror, topic));
     }

@@ -88,6 +88,7 @@ impl NoteKind {
             | Self::KeptCopy
             | Self::Resumed
             | Self::SourceWiped
+            | Self::FirstSeen
             | Self::TakenBack => NoteLifetime::UntilTopicEnds,
             Self::Finished | Self::LeftFence | Self::LimitRaised | Self::ReadFence => {
                 NoteLifetime::BeyondFinish

@@ -24,10 +24,9 @@ use super::selection::SelectionNote;
 use super::short_id::ShortId;
 use super::size_limit::RaisedLimit;
 use super::stop::StopNote;
-use super::unmirrored::{KeptCopy, LeftFence, OldRecords, Unmirrored};
+use super::unmirrored::{KeptCopy, LeftFence, OldRecords, Unmirrored, Wipe};
 use crate::access::quotas::QuotaValue;
 use crate::side::Side;
-use crate::types::TopicId;
 
 /// A fact about a topic of a mirror. A topic has at most one note of each kind. The *copy* is the
 /// topic on the destination.
@@ -46,8 +45,8 @@ pub enum Note {
     RepairAllowed(RepairPermit),
     /// Somebody has removed the ACLs that stop producers from writing to the standby.
     FenceRemoved,
-    /// An operator has acknowledged a warning: that this rescue topic exists, or that this topic
-    /// was stopped before its initial copy was complete.
+    /// An operator has acknowledged a warning: that this rescue topic exists, that this topic was
+    /// stopped before its initial copy was complete, or that it was lost in a wipe of the source.
     Acknowledged,
     /// The copy begins after the source's log start offset, because `mirror.topics.start` has
     /// skipped the older records.
@@ -136,10 +135,8 @@ pub enum Note {
     Resumed,
     /// The ACLs that deny Write, which `truemirror finish` has left on the standby's topic.
     LeftFence(LeftFence),
-    /// All mirrored topics have disappeared from the source at once, including those with these
-    /// ids. So the cluster may have been wiped, and topics that appear there afterwards do not
-    /// prove that the others were deleted on purpose. The key has no topic.
-    SourceWiped(Vec<TopicId>),
+    /// The source may have been wiped. The key has no topic.
+    SourceWiped(Wipe),
     /// The principals to which the mirror denies Read on the standby, or is about to.
     ReadFence(Vec<Arc<str>>),
     /// Why the last stop could not raise the leader epochs of all partitions.
@@ -147,6 +144,8 @@ pub enum Note {
     /// An operator has started topics of a mirror without a reverse mirror while applications were
     /// using the destination. Those may have created other topics there. The key has no topic.
     TakenBack,
+    /// When the mirror first had a state record of the topic, in milliseconds since 1970.
+    FirstSeen(i64),
 }
 
 impl Note {
@@ -194,6 +193,7 @@ impl Note {
             Self::ReadFence(_) => NoteKind::ReadFence,
             Self::EpochsNotRaised(_) => NoteKind::EpochsNotRaised,
             Self::TakenBack => NoteKind::TakenBack,
+            Self::FirstSeen(_) => NoteKind::FirstSeen,
         }
     }
 
@@ -307,6 +307,13 @@ impl Note {
         }
     }
 
+    pub const fn first_seen(&self) -> Option<&i64> {
+        match self {
+            Self::FirstSeen(time_ms) => Some(time_ms),
+            _ => None,
+        }
+    }
+
     pub const fn early_rescue(&self) -> Option<&EarlyRescue> {
         match self {
             Self::EarlyRescue(rescue) => Some(rescue),
@@ -404,11 +411,12 @@ pub enum NoteKind {
     ReadFence,
     EpochsNotRaised,
     TakenBack,
+    FirstSeen,
 }
 
 impl NoteKind {
     /// Only these kinds can be decoded, so a new kind must be added here.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 43] = [
         Self::Ended,
         Self::FirstEnds,
         Self::Repaired,
@@ -451,6 +459,7 @@ impl NoteKind {
         Self::ReadFence,
         Self::EpochsNotRaised,
         Self::TakenBack,
+        Self::FirstSeen,
     ];
 
     /// The key of this note about a whole mirror.

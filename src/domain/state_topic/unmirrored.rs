@@ -51,6 +51,23 @@ impl Unmirrored {
     }
 }
 
+/// The source has lost so many topics that nobody may have meant to delete them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wipe {
+    pub extent: WipeExtent,
+    /// The ids of some of the lost topics. If one of them reappears, the wipe has ended.
+    pub topics: Vec<TopicId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WipeExtent {
+    /// No recorded topic is left. Topics that appear afterwards therefore do not prove that the
+    /// others were deleted on purpose.
+    AllTopics,
+    /// More than half of the topics have vanished within an hour.
+    MostTopics,
+}
+
 /// The ACLs that deny Write, which `truemirror finish` leaves on a standby. If mirroring resumes,
 /// truemirror manages them again, so that the next switch or failover removes them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -82,8 +99,23 @@ pub struct KeptCopy {
     pub first_offset_checksums: Option<BTreeSet<i64>>,
     /// The groups on the active cluster that still subscribe to the deleted topic.
     pub subscribers: Vec<Arc<str>>,
+    /// When truemirror found that the last of these groups had left, in milliseconds since 1970.
+    pub unsubscribed_ms: Option<i64>,
+    /// `None` until the copy and its consumer offsets are read.
+    pub consumption: Option<Consumption>,
     /// `None` until truemirror begins to replace the copy.
     pub rescue: Option<CopyRescue>,
+}
+
+/// How far the groups had consumed a topic when it was deleted. This is stored, because Kafka
+/// expires their offsets at about the time at which the copy is due.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Consumption {
+    /// Each group with offsets in the topic had consumed all of its records.
+    Complete,
+    UnreadBy(Arc<str>),
+    /// The offsets were read so late that Kafka may have expired some.
+    Unknown,
 }
 
 /// The part of a copy that truemirror has read.
@@ -108,6 +140,12 @@ pub struct PartitionContents {
 }
 
 impl Contents {
+    /// True if the part that was read has a record that the active cluster never had.
+    pub fn has_own_records(&self) -> bool {
+        let mut partitions = self.partitions.values();
+        partitions.any(|partition| partition.own_from.is_some())
+    }
+
     /// An upper bound of the number of records that the active cluster never had; `None` if it is
     /// unknown.
     pub fn own_records(&self) -> Option<u64> {
@@ -176,6 +214,13 @@ pub enum KeepReason {
     UnreadRecords(Arc<str>),
     /// The old topic had no retention limit, or its limit is unknown.
     UnlimitedRetention,
+    /// See [`Consumption::Unknown`].
+    ConsumptionUnknown,
+    /// This group on the active cluster still subscribes to the deleted topic.
+    Subscriber(Arc<str>),
+    /// The copy of a mirrored topic has records that its source does not have. So the source may
+    /// have been restored from a backup, in which the newer topics are missing.
+    SourceBehind,
     /// A request has failed with this error.
     Error(Arc<str>),
 }

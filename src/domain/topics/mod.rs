@@ -19,4 +19,5 @@ pub mod selection;
 pub mod size_limit;
 pub mod tiering;
 pub mod unmirrored;
+pub mod wipe;
 pub mod write_fence;

@@ -1,6 +1,6 @@
 //! Decides why a topic is no longer mirrored: it was deleted or recreated on the source, or is no
 //! longer selected. A missing topic counts as deleted only if another known topic (a *survivor*)
-//! still exists. Otherwise the whole source cluster may have been wiped.
+//! still exists, and the source does not look [wiped](super::wipe).
 
 use crate::state_topic::unmirrored::UnmirroredCause;
 use crate::topics::ending::is_gone;
@@ -9,7 +9,7 @@ use crate::types::TopicId;
 /// The evidence that a source has not been wiped: it still has a topic that was recorded earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Survivor {
-    /// No recorded topic is left on the source.
+    /// No recorded topic is left on the source, or it looks wiped.
     None,
     /// A recorded topic name still exists. This is weaker evidence: the source has no topic ids, so
     /// a recreated topic would look the same.
@@ -52,6 +52,8 @@ pub struct StandbyTopic {
     pub copied_from: Option<TopicId>,
     pub original: Original,
     pub survivor: Survivor,
+    /// An operator has confirmed that the topic was deleted on purpose.
+    pub is_acknowledged: bool,
     /// The cause that was stored for this topic earlier, if any.
     pub noted: Option<UnmirroredCause>,
 }
@@ -72,7 +74,9 @@ impl StandbyTopic {
         let copied_from = self.copied_from?;
         let noted = self.noted.filter(|cause| *cause != Deselected);
         match self.original {
-            Original::Absent if self.survivor > Survivor::None => Some(Deleted),
+            Original::Absent if self.survivor > Survivor::None || self.is_acknowledged => {
+                Some(Deleted)
+            }
             Original::Absent | Original::Unknown => noted,
             // Without topic ids, a topic that is back after its deletion was recorded must be a new
             // one.
@@ -110,6 +114,7 @@ mod tests {
             copied_from: Some(copied_from),
             original,
             survivor,
+            is_acknowledged: false,
             noted,
         };
         topic.cause()

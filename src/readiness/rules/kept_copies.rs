@@ -135,8 +135,7 @@ impl KeptTopics {
         lines
     }
 
-    /// Returns the topics that the operator may delete manually: they never expire, although
-    /// nothing suggests that anybody needs them.
+    /// Returns the topics that never expire, and that the operator may delete manually.
     fn removable(&self) -> Vec<(&Arc<str>, Clearance)> {
         let copies = self
             .deleted
@@ -151,17 +150,9 @@ impl KeptTopics {
             .iter()
             .map(|(name, outlook)| (name, outlook, Some(0)));
 
-        let unexpiring = copies.chain(old_records).filter(|(_, outlook, _)| {
-            matches!(
-                outlook,
-                Outlook::Kept(
-                    KeepReason::NoSetting
-                        | KeepReason::NoProof
-                        | KeepReason::NotStandby
-                        | KeepReason::Paused
-                )
-            )
-        });
+        let unexpiring = copies
+            .chain(old_records)
+            .filter(|(_, outlook, _)| is_left_to_operator(outlook));
         unexpiring
             .filter_map(|(name, _, own_records)| {
                 Some((
@@ -173,15 +164,34 @@ impl KeptTopics {
             .collect()
     }
 
-    /// Returns the command that deletes the `removable` topics. It is also `None` while one of
-    /// truemirror's state topics is not fully read, because the unread part may record a failover
-    /// to one of these copies.
+    /// Returns the command that deletes the `removable` topics. It is also `None` while the source
+    /// looks wiped, and while one of truemirror's state topics is not fully read, because the unread
+    /// part may record a failover to one of these copies.
     fn cleanup_command(&self, facts: &MirrorFacts<'_>) -> Option<String> {
+        if looks_wiped(facts) || !facts.situation.unread.is_empty() {
+            return None;
+        }
+
         let (names, clearances): (Vec<_>, Vec<_>) = self.removable().into_iter().unzip();
-        let clearance = clearances
-            .first()
-            .filter(|_| facts.situation.unread.is_empty())?;
-        Some(facts.destination.tools.delete_topics(&names, *clearance))
+        let clearance = *clearances.first()?;
+        Some(facts.destination.tools.delete_topics(&names, clearance))
+    }
+
+    /// `None` if another finding asks for an action on one of the copies.
+    fn first_step(&self, facts: &MirrorFacts<'_>) -> Option<String> {
+        let mut copies = self.deleted.iter().map(|(_, copy)| copy);
+        if copies.any(|copy| copy.contents.has_own_records() || !copy.subscribers.is_empty()) {
+            return None;
+        }
+
+        if self.deleted.is_empty() || facts.active_at_destination.is_empty() {
+            return Some("nothing is required".to_owned());
+        }
+        Some(format!(
+            "before an application on {} uses the name of a deleted topic again, remove its copy \
+             or make it active",
+            facts.destination.name()
+        ))
     }
 
     fn undo_steps(&self, facts: &MirrorFacts<'_>) -> Vec<String> {
@@ -212,6 +222,43 @@ impl KeptTopics {
     }
 }
 
+/// True if a copy with this outlook stays until an operator deletes it, and nothing shows that
+/// somebody is using it.
+const fn is_left_to_operator(outlook: &Outlook) -> bool {
+    let Outlook::Kept(reason) = outlook else {
+        return false;
+    };
+    match reason {
+        KeepReason::NoSetting
+        | KeepReason::NoProof
+        | KeepReason::NotStandby
+        | KeepReason::Paused
+        | KeepReason::NewCommittedOffset(_)
+        | KeepReason::NoRescue
+        | KeepReason::TooLarge
+        | KeepReason::UnreadRecords(_)
+        | KeepReason::UnlimitedRetention
+        | KeepReason::ConsumptionUnknown => true,
+        KeepReason::OwnRecords
+        | KeepReason::Reader(_)
+        | KeepReason::Subscriber(_)
+        | KeepReason::SourceBehind
+        | KeepReason::Error(_) => false,
+    }
+}
+
+/// True if a wipe is noted, or if the source lacks a mirrored topic, which may turn out to be one.
+fn looks_wiped(facts: &MirrorFacts<'_>) -> bool {
+    let mirrored = facts.states.unstopped_topics(facts.mirror);
+    facts.states.wipe(facts.mirror).is_some()
+        || mirrored.iter().any(|name| facts.source.lacks_topic(name))
+}
+
+pub(crate) fn deleted_topics(facts: &MirrorFacts<'_>) -> Vec<String> {
+    let deleted = KeptTopics::of(facts).deleted.into_iter();
+    deleted.map(|(topic, _)| topic.to_string()).collect()
+}
+
 pub(crate) fn kept_copy_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     let kept = KeptTopics::of(facts);
     if kept.names().is_empty() {
@@ -224,7 +271,7 @@ pub(crate) fn kept_copy_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
         kept.lines(facts).join("\n")
     );
     let cleanup = kept.cleanup_command(facts);
-    let mut steps = vec!["nothing is required".to_owned()];
+    let mut steps = Vec::from_iter(kept.first_step(facts));
     steps.extend(kept.undo_steps(facts));
     steps.extend(cleanup.iter().map(|command| {
         format!("when the deleted records are no longer needed, remove them: {command}")
@@ -290,7 +337,7 @@ fn subscribed_topics(facts: &MirrorFacts<'_>, kept: &KeptTopics) -> Option<Findi
         group_list(subscribed().flat_map(|(_, copy)| &copy.subscribers))
     );
     let remedy = format!(
-        "if the deletion was a mistake, make the copy on {destination} active, with its consumer offsets: {}\n\
+        "if the deletion was a mistake, stop the consumers, and make the copy on {destination} active, with its consumer offsets: {}\n\
          otherwise, stop the consumers or change their subscription",
         topic_command(facts, "failover", &topics)
     );
@@ -361,7 +408,20 @@ pub(crate) fn reason_in_words(facts: &MirrorFacts<'_>, reason: &KeepReason) -> S
             in_prose(group)
         ),
         KeepReason::UnlimitedRetention => {
-            "the old topic had no retention limit, or its limit is unknown".to_owned()
+            "the old topic was compacted or had no known retention limit".to_owned()
+        }
+        KeepReason::ConsumptionUnknown => {
+            "its consumer offsets were read too late to show that all records were consumed"
+                .to_owned()
+        }
+        KeepReason::Subscriber(group) => {
+            format!(
+                "group {} still subscribes to it on {source}",
+                in_prose(group)
+            )
+        }
+        KeepReason::SourceBehind => {
+            format!("another topic has diverged, so {source} may have been restored from a backup")
         }
         KeepReason::Error(error) => format!("a request has failed, and is being retried: {error}"),
     }

@@ -8,6 +8,7 @@ use truemirror_coordinator::TopicSelector;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::standing::TopicBlocker;
+use truemirror_domain::state_topic::unmirrored::WipeExtent;
 use truemirror_kafka::cluster::tools::quoted;
 
 use super::causes::{Problem, UnreadyCause};
@@ -17,7 +18,7 @@ use super::failures::{failure_finding, preparation_finding, repair_finding};
 use super::processes::await_mirroring;
 use super::recreated::replacement_finding;
 use super::topics::{AffectedTopics, TopicSurvey};
-use super::words::{for_command, in_command, in_words, topic_command};
+use super::words::{TOPICS_IN_COMMAND, for_command, in_command, in_words, topic_command};
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::verdict::Finding;
@@ -90,33 +91,37 @@ pub(crate) fn selected_only_there(facts: &MirrorFacts<'_>, moving: &TopicNames) 
     Some(Finding::new(Note, Code::NotChecked, text, remedy).about(topics))
 }
 
+/// The remedy never deletes a copy, because the copies may be all that is left of the cluster.
 fn gone_source_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Finding {
     let BySide {
         source,
         destination,
     } = facts.names();
+    let sign = match facts.states.wipe(facts.mirror).map(|wipe| wipe.extent) {
+        Some(WipeExtent::MostTopics) => {
+            format!("most mirrored topics have vanished from {source} within an hour")
+        }
+        Some(WipeExtent::AllTopics) | None => {
+            format!("no other mirrored topic is left on {source}")
+        }
+    };
     let text = format!(
         "{source} no longer has {}, but {destination} still has the mirrored records\n\
-         no other mirrored topic is left on {source}, so the cluster may have been wiped or replaced",
+         {sign}, so the cluster may have been wiped or replaced",
         in_words(topics)
     );
 
-    let deletion = judge_deletion(facts, Side::Destination, topics);
-    let remedy = match &deletion {
-        Deletion::Harmless { command } => {
-            format!("the mirrored topic has no records of its own, so you can delete it: {command}")
-        }
-        Deletion::Destroys { records } => format!(
-            "{}. To keep using them there, run: {}\n\
-             if the source topic was deleted intentionally and its records are not needed, \
-             delete the topic on {destination} too",
-            Deletion::describe_loss(*records, destination),
-            topic_command(facts, "failover", topics)
-        ),
+    let selection = if topics.len() > TOPICS_IN_COMMAND {
+        "--all".to_owned()
+    } else {
+        format!("--topics {}", in_command(topics))
     };
-
-    let finding = Finding::new(Blocker, Code::SourceTopicDeleted, text, remedy);
-    deletion.marking(finding)
+    let flags = format!("--mirror {} {selection}", facts.mirror);
+    let remedy = format!(
+        "to use the records on {destination}, run: truemirror failover {flags}\n\
+         or, if the topics were deleted intentionally, acknowledge that: truemirror recover {flags}"
+    );
+    Finding::new(Blocker, Code::SourceTopicDeleted, text, remedy)
 }
 
 fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]) -> Finding {
@@ -274,7 +279,7 @@ fn commands_that_add_partitions(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) ->
 pub(crate) fn deletion_candidates(survey: &TopicSurvey, side: Side) -> Vec<Arc<str>> {
     let causes: &[UnreadyCause] = match side {
         Side::Source => &[UnreadyCause::OnlyCopy, UnreadyCause::OnlyAtStandby],
-        Side::Destination => &[UnreadyCause::SourceGone, UnreadyCause::TooManyPartitions],
+        Side::Destination => &[UnreadyCause::TooManyPartitions],
     };
 
     let affected = causes.iter().filter_map(|cause| survey.problems.get(cause));

@@ -55,6 +55,7 @@ mod truncate;
 mod turns;
 mod unmirrored;
 mod waiting_repairs;
+mod wipes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

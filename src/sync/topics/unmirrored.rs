@@ -1,7 +1,7 @@
 //! Detects topics that are no longer mirrored, because the source has deleted or recreated them, or
 //! the configuration no longer selects them. Each gets a *note*, a state record with the cause, and
-//! its destination topic is kept. If all recorded topics have vanished from the source, with no
-//! *survivor*, the source counts as *wiped* instead. `domain::topics::unmirrored` has the rules.
+//! its destination topic is kept. No topic counts as deleted while `wipes` says that the source
+//! looks wiped. `domain::topics::unmirrored` has the rules.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::snapshot::{Direction, Link};
 use truemirror_domain::shard::UnmirroredChange;
 use truemirror_domain::side::BySide;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::unmirrored::{Unmirrored, UnmirroredCause};
 use truemirror_domain::state_topic::values::TopicValue;
@@ -25,11 +25,8 @@ use truemirror_kafka::cluster::Metadata;
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
 use super::selection::Selection;
+use super::wipes::{CopiedTopic, Wipes};
 use crate::jobs::source_topics::topic_ids;
-
-/// The maximum number of topics in the note about a wiped source. If any of them reappears, the
-/// note is removed.
-const WIPED_SAMPLE: usize = 100;
 
 /// The source's metadata, with the recorded topics that the source has reported as unknown when
 /// asked by name (`absent`). A topic that is only missing from the metadata may still exist, if
@@ -65,8 +62,7 @@ struct StandbyCopy {
 pub(super) struct UnmirroredTopics {
     /// The topics that are due to get a note, or a note with a different cause.
     unnoted: BTreeMap<Arc<str>, UnmirroredCause>,
-    /// True if the source seems wiped, and the state topic does not say so yet.
-    is_wipe_unnoted: bool,
+    wipes: Wipes,
 }
 
 impl UnmirroredTopics {
@@ -89,10 +85,9 @@ impl UnmirroredTopics {
         self.unnoted.contains_key(name)
     }
 
-    /// True if the source seems wiped, but the state topic does not say so yet. New topics must
-    /// wait until it does, or they would be recorded and mistaken for survivors.
+    /// See [`Wipes::holds_back_new_topics`].
     pub(super) const fn holds_back_new_topics(&self) -> bool {
-        self.is_wipe_unnoted
+        self.wipes.holds_back_new_topics()
     }
 
     /// Examines new metadata of both clusters, and starts writing the notes that must change.
@@ -116,10 +111,14 @@ impl UnmirroredTopics {
             destination,
             records: &records,
             notes: &notes,
+            acknowledged: model.noted_topics(NoteKind::Acknowledged, &context.mirror),
         };
         let copies = round.standby_copies();
         let survivor = match source {
-            Some(source) => self.review_wipe(&round, source.listing, &copies, effects),
+            Some(source) => {
+                let copied = round.copied_topics(source, &copies);
+                self.wipes.review(context, source.listing, &copied, effects)
+            }
             None => Survivor::None,
         };
 
@@ -158,57 +157,6 @@ impl UnmirroredTopics {
             )));
         }
     }
-
-    /// Writes the note that the source was wiped, or removes it when it no longer applies. Returns
-    /// the evidence that the source was not wiped.
-    fn review_wipe(
-        &mut self,
-        round: &Round<'_>,
-        source: &Metadata,
-        copies: &BTreeMap<Arc<str>, Option<StandbyCopy>>,
-        effects: &mut Effects,
-    ) -> Survivor {
-        let context = round.context;
-        let lost: Vec<TopicId> = copies
-            .iter()
-            .filter(|(name, _)| {
-                round
-                    .notes
-                    .get(*name)
-                    .is_none_or(|note| note.cause == UnmirroredCause::Recreated)
-            })
-            .filter_map(|(name, copy)| Some((name, copy.as_ref()?.ids?.source)))
-            .filter(|(name, id)| is_gone(*id, source.id_of(name)))
-            .map(|(_, id)| id)
-            .take(WIPED_SAMPLE)
-            .collect();
-
-        let was_unnoted = std::mem::take(&mut self.is_wipe_unnoted);
-        if let Some(wiped) = context.states.model().wiped_topics(&context.mirror) {
-            let is_back = source
-                .topics
-                .values()
-                .any(|topic| !topic.topic_id.is_zero() && wiped.contains(&topic.topic_id));
-            if is_back || lost.is_empty() {
-                effects.extend(write_wipe(context, None));
-                effects.push(Effect::Retry);
-            }
-            return Survivor::None;
-        }
-        if lost.is_empty() && round.notes.is_empty() {
-            return Survivor::None;
-        }
-
-        let survivor = context.survivor(source);
-        if survivor == Survivor::None && !lost.is_empty() {
-            self.is_wipe_unnoted = true;
-            effects.push(Effect::Retry);
-            if was_unnoted {
-                effects.extend(write_wipe(context, Some(lost)));
-            }
-        }
-        survivor
-    }
 }
 
 /// The inputs of one call of `review`.
@@ -219,6 +167,7 @@ struct Round<'r> {
     destination: &'r Metadata,
     records: &'r BTreeMap<Arc<str>, TopicValue>,
     notes: &'r BTreeMap<Arc<str>, Unmirrored>,
+    acknowledged: BTreeSet<Arc<str>>,
 }
 
 impl Round<'_> {
@@ -279,6 +228,25 @@ impl Round<'_> {
             copies.insert(Arc::clone(name), copy);
         }
         copies
+    }
+
+    /// Returns those of the `copies` that are still selected, and whose original is known.
+    fn copied_topics<'c>(
+        &'c self,
+        source: SourceTopics<'_>,
+        copies: &'c BTreeMap<Arc<str>, Option<StandbyCopy>>,
+    ) -> Vec<CopiedTopic<'c>> {
+        let topics = copies.iter().filter_map(|(name, copy)| {
+            let copy = copy.as_ref().filter(|copy| !copy.is_deselected)?;
+            Some(CopiedTopic {
+                name,
+                copied_from: copy.ids?.source,
+                original: source.original(name),
+                note: self.notes.get(name),
+                is_acknowledged: self.acknowledged.contains(name),
+            })
+        });
+        topics.collect()
     }
 
     fn ids_of(
@@ -345,6 +313,7 @@ impl Round<'_> {
                 .source
                 .map_or(Original::Unknown, |source| source.original(name)),
             survivor,
+            is_acknowledged: self.acknowledged.contains(name),
             noted: self.notes.get(name).map(|note| note.cause),
         };
         Some(Unmirrored {
@@ -398,18 +367,4 @@ async fn write(
         }
     }
     Event::Written { succeeded: true }
-}
-
-fn write_wipe(context: &Arc<Context>, lost: Option<Vec<TopicId>>) -> Option<Effect> {
-    let context = context.coordinates().then(|| Arc::clone(context))?;
-    Some(Effect::run(async move {
-        let no_topic = Arc::default();
-        let written = match lost {
-            Some(lost) => context.set_note(&no_topic, Note::SourceWiped(lost)).await,
-            None => context.remove_note(&no_topic, NoteKind::SourceWiped).await,
-        };
-        Event::Written {
-            succeeded: written.is_ok(),
-        }
-    }))
 }

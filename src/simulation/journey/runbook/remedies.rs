@@ -113,7 +113,9 @@ impl Operator<'_> {
                 // Two remedies need a decision about which cluster's data to keep. One is `start`,
                 // which `choose_original` handles below. The other is a repair, which removes
                 // diverged records and must not hit a topic that applications use.
-                if !self.keep_topics_in_use(&advice).await {
+                // The topics of a wipe are acknowledged one by one, because some may be needed.
+                let is_wipe = finding["code"] == "source-topic-deleted";
+                if !is_wipe && !self.keep_topics_in_use(&advice).await {
                     for remedy in statements::remedies_in(&text) {
                         if remedy.verb != "start" {
                             self.try_once(attempts, remedy).await;
@@ -198,10 +200,16 @@ impl Operator<'_> {
     async fn keep_topics_in_use(&self, advice: &[Advice<'_>]) -> bool {
         let mut has_such_topic = false;
         for advice in advice {
-            if advice.text.contains("make it active: truemirror failover")
-                && advice.usage == Usage::At(1 - advice.site)
-            {
-                self.move_topic("failover", advice).await;
+            // The command may belong to the other mirror than the finding.
+            let command = "make it active: truemirror failover --mirror ";
+            let Some(named) = word_after(advice.text, command) else {
+                continue;
+            };
+            let site = usize::from(*self.world.mirrors[1].borrow().name == *named);
+
+            if advice.usage == Usage::At(1 - site) {
+                self.move_topic("failover", &Advice { site, ..*advice })
+                    .await;
                 has_such_topic = true;
             }
         }
@@ -243,6 +251,7 @@ impl Operator<'_> {
         }
 
         let deletes_at = named_in("--delete");
+        let is_wipe = advice.code == "source-topic-deleted";
         let asks_for_intent = text.contains("deleted intentionally");
         let original = match usage {
             Usage::At(side) => Some(side),
@@ -273,15 +282,22 @@ impl Operator<'_> {
             // wrong, the check for lost records fails.
             info!(side, topic, "the operator runs a printed deletion");
             self.world.clusters[side].change(|state| state.delete_topic(topic));
+        } else if asks_for_intent && usage != Usage::Stranded && is_wipe {
+            let acknowledgement = Remedy {
+                verb: "recover".to_owned(),
+                mirror: self.world.mirrors[site].borrow().name.clone(),
+                topics: topic.to_owned(),
+            };
+            self.try_once(attempts, acknowledgement).await;
         } else if asks_for_intent && usage != Usage::Stranded {
-            let side = if advice.code == "source-topic-deleted" {
+            let side = if advice.code == "deleted-topic-in-use" {
                 1 - site
             } else {
                 site
             };
             info!(side, topic, "the operator completes a deletion");
             self.world.delete_topic(&self.world.clusters[side], topic);
-        } else if advice.code == "source-topic-deleted" && usage == Usage::Stranded {
+        } else if is_wipe && usage == Usage::Stranded {
             // The cluster of the original was rebuilt empty, so only the copy has the records.
             self.move_topic("failover", advice).await;
         }
