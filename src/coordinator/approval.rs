@@ -12,6 +12,7 @@ use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::drill::is_of_drill;
+use truemirror_domain::topics::kept_copy::DestinationUse;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::current_offsets;
 use truemirror_wire::reason_text::is_repair_given_up;
@@ -53,6 +54,21 @@ impl ReadModel {
             .chain(self.noted_topics(NoteKind::Stop, mirror))
             .chain(self.noted_topics(NoteKind::Switched, mirror))
             .any(|topic| !is_of_drill(&topic))
+    }
+
+    /// How much of the destination of a one-way mirror belongs to applications.
+    #[doc(hidden)]
+    pub fn destination_use(&self, mirror: &Arc<str>) -> DestinationUse {
+        let moved_with_all =
+            self.pick_topics(mirror, |record| record.stopped_with_all.then_some(()));
+
+        if !self.has_moved_topics(mirror) {
+            DestinationUse::Standby
+        } else if moved_with_all.is_empty() {
+            DestinationUse::SomeTopics
+        } else {
+            DestinationUse::Active
+        }
     }
 }
 

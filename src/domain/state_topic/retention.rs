@@ -40,12 +40,11 @@ impl Retention {
         self.0.get(key).cloned()
     }
 
-    /// False if both `retention.ms` and `retention.bytes` are unlimited or unknown.
+    /// True if the topic is known to delete its old records. The limits have no effect on a topic
+    /// that is only compacted.
     pub fn is_limited(&self) -> bool {
-        let limits = RETENTION_LIMITS
-            .iter()
-            .filter_map(|key| self.0.get(*key)?.parse().ok());
-        limits.into_iter().any(|limit: i64| limit >= 0)
+        let is_set = |key: &&str| self.number(key).is_some_and(|limit| limit != u64::MAX);
+        self.has_policy("delete") == Some(true) && RETENTION_LIMITS.iter().any(is_set)
     }
 
     /// The configs that make this topic delete records that `source` keeps.

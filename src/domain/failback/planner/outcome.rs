@@ -14,6 +14,7 @@ use crate::failback::snapshot::{Direction, Link};
 use crate::migration::acls::ActiveTopics;
 use crate::side::{BySide, Side};
 use crate::state_topic::commands::{Commands, Promotion, Scope};
+use crate::topics::kept_copy::DestinationUse;
 
 /// The mirror's next action for a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,6 +166,28 @@ impl Plan {
         planned
             .or_else(|| self.unmirrored.get(name).copied())
             .unwrap_or_default()
+    }
+
+    /// The permission to delete the copy of a topic that is no longer mirrored. Its last turn copied
+    /// it to the destination, and a command that moves clients there would have ended that turn.
+    pub fn standby_of_kept_copy(&self, name: &str) -> Option<Standby> {
+        let is_active_on_source = self.unmirrored.get(name) == Some(&Direction::Source);
+        (is_active_on_source && self.link != Link::Unreadable).then_some(Standby(()))
+    }
+
+    pub fn destination_use(&self) -> DestinationUse {
+        let mut topics = self.topics.values();
+        let has_conflict = topics.any(|topic| topic.direction == Direction::Conflict);
+        let is_source_active =
+            self.link != Link::Unreadable && self.new_topics == Direction::Source;
+
+        if self.standby.is_some() {
+            DestinationUse::Standby
+        } else if is_source_active && !has_conflict {
+            DestinationUse::SomeTopics
+        } else {
+            DestinationUse::Active
+        }
     }
 
     /// The topics that have this direction, or are about to get it.

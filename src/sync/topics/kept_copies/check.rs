@@ -15,13 +15,14 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::unmirrored::{
     KeepReason, KeptCopy, Outlook, Unmirrored, UnmirroredCause,
 };
-use truemirror_domain::topics::kept_copy::{Consumers, CopyFacts, MirrorWideFacts};
+use truemirror_domain::topics::kept_copy::{Consumers, CopyFacts, MirrorWideFacts, unneeded_since};
 use truemirror_kafka::cluster::Metadata;
 
 use super::Notes;
+use super::clock::Clock;
 use super::contents::continue_reading;
 use super::proof::{FreshFacts, delete, surroundings};
-use super::subscribers::Subscribers;
+use super::subscribers::{self, Search, Subscribers};
 use crate::topics::context::Context;
 use crate::topics::describe::at_destination;
 use crate::topics::events::CopyCheckResult;
@@ -77,31 +78,15 @@ impl<'c> CheckedCopy<'c> {
         .await
     }
 
-    /// Works out the copy's outlook. The first time that `consumers` is given, checksums of their
-    /// offsets are kept. They stand for the offsets at the time of the deletion, so that later
-    /// commits can be detected.
-    pub(super) fn outlook(
-        &mut self,
-        surroundings: MirrorWideFacts,
-        consumers: Option<Consumers>,
-    ) -> Outlook {
-        if let Some(consumers) = &consumers {
-            self.kept
-                .first_offset_checksums
-                .get_or_insert_with(|| consumers.checksums());
-        }
-
-        let Context { states, mirror, .. } = self.context;
-        let retention = states
-            .model()
-            .note(&NoteKind::SourceRetention.of(mirror, &self.topic));
+    /// `consumers` are the copy's groups on the destination.
+    pub(super) fn outlook(&self, surroundings: MirrorWideFacts, consumers: &Consumers) -> Outlook {
+        let retention = self.retention_note();
         let facts = CopyFacts {
             topic: &self.topic,
             surroundings,
             is_paused: self.context.desired(&self.topic) == DesiredState::Paused,
-            contents: &self.kept.contents,
-            consumers: &consumers.unwrap_or_default(),
-            first_offset_checksums: &self.kept.first_offset_checksums.clone().unwrap_or_default(),
+            kept: &self.kept,
+            consumers,
             retention: retention.as_ref().and_then(Note::source_retention),
         };
 
@@ -112,9 +97,19 @@ impl<'c> CheckedCopy<'c> {
         }
     }
 
+    /// A topic that was deleted right after a switch or failover has no note of this mirror yet. The
+    /// reverse mirror has noted the retention that it gave the topic in that move.
+    fn retention_note(&self) -> Option<Note> {
+        let context = self.context;
+        let key = |mirror| NoteKind::SourceRetention.of(mirror, &self.topic);
+
+        let own = context.states.model().note(&key(&context.mirror));
+        own.or_else(|| context.upstream.model()?.note(&key(context.pair()?)))
+    }
+
     /// True if an operator has approved the removal of the copy's records, up to end offsets that
     /// cover everything read so far.
-    fn is_approved(&self) -> bool {
+    pub(super) fn is_approved(&self) -> bool {
         let Context { states, mirror, .. } = self.context;
         let note = states
             .model()
@@ -133,15 +128,27 @@ impl<'c> CheckedCopy<'c> {
         partitions.all(|(index, read)| read.records_end <= ends.get(index).copied().unwrap_or(0))
     }
 
-    /// True if the copy may be due for deletion or replacement now. That decision needs freshly
-    /// read facts.
-    fn is_due(&self, surroundings: MirrorWideFacts) -> bool {
-        let has_expired = || {
-            let now_ms = (self.context.wall_clock_ms)();
-            matches!(surroundings.expiry(self.note.since_ms), Outlook::Expires(at_ms) if at_ms <= now_ms)
-        };
+    /// True if the copy has expired by the host's clock, and by the facts of earlier checks.
+    fn seems_expired(&self, last_round: MirrorWideFacts) -> bool {
+        let now_ms = (self.context.wall_clock_ms)();
+        let outlook = self.outlook(last_round, &Consumers::default());
+        matches!(outlook, Outlook::Expires(at_ms) if at_ms <= now_ms)
+    }
+
+    /// True if the copy may be removed now, or if its consumer offsets have not been looked at.
+    fn needs_fresh_facts(&self, last_round: MirrorWideFacts) -> bool {
+        let lacks_offsets = last_round.keep_deleted.is_some() && self.kept.consumption.is_none();
         self.note.cause == UnmirroredCause::Recreated
-            || (self.kept.contents.own_records() == Some(0) && has_expired())
+            || lacks_offsets
+            || self.seems_expired(last_round)
+    }
+
+    fn update_subscribers(&mut self, subscribers: &Subscribers) {
+        let current = subscribers.get(&self.topic).cloned().unwrap_or_default();
+        if current.is_empty() && !self.kept.subscribers.is_empty() {
+            self.kept.unsubscribed_ms = Some((self.context.wall_clock_ms)());
+        }
+        self.kept.subscribers = current;
     }
 
     /// Writes `kept` to the state topic. Fails if the topic is no longer marked as deleted or
@@ -177,30 +184,26 @@ impl<'c> CheckedCopy<'c> {
 
     /// Works out the outlook, and deletes the copy if it has expired. Otherwise stores the outlook,
     /// and returns the next step.
-    async fn decide(
-        &mut self,
-        last_round: MirrorWideFacts,
-        fresh: Option<&Result<FreshFacts, StepError>>,
-    ) -> Result<Next, StepError> {
-        let fresh = match fresh {
-            Some(fresh) if self.is_due(last_round) => {
-                Some(fresh.as_ref().map_err(StepError::clone)?)
-            }
-            Some(Ok(fresh)) if self.kept.first_offset_checksums.is_none() => {
-                self.kept.first_offset_checksums = Some(fresh.consumers(&self.topic).checksums());
-                None
-            }
-            Some(_) | None => None,
-        };
-        let outlook = match fresh {
-            Some(fresh) => self.outlook(fresh.surroundings, Some(fresh.consumers(&self.topic))),
-            None => self.outlook(last_round, None),
-        };
+    async fn decide(&mut self, round: &Round<'_>) -> Result<Next, StepError> {
+        if let Some(Ok(subscribers)) = &round.subscribers {
+            self.update_subscribers(subscribers);
+        }
 
-        if let (Some(fresh), Outlook::Expires(expires_ms)) = (fresh, &outlook)
-            && self.expire(fresh, *expires_ms).await?
+        let mut outlook = self.outlook(round.surroundings, &Consumers::default());
+        if let Some(fresh) = &round.fresh
+            && self.needs_fresh_facts(round.surroundings)
         {
-            return Ok(Next::End);
+            let fresh = fresh.as_ref().map_err(StepError::clone)?;
+            let consumers = fresh.consumers(&self.topic);
+            let age_ms = (self.context.wall_clock_ms)().saturating_sub(self.note.since_ms);
+            consumers.remember_in(&mut self.kept, age_ms);
+
+            outlook = self.outlook(fresh.surroundings, &consumers);
+            if let Outlook::Expires(expires_ms) = outlook
+                && self.expire(round, fresh, expires_ms).await?
+            {
+                return Ok(Next::End);
+            }
         }
 
         // While a failed replacement is being retried, its error stays as the outlook, so that the
@@ -222,16 +225,31 @@ impl<'c> CheckedCopy<'c> {
 
     /// Deletes the copy if it has expired and a final check finds nothing changed. Returns true if
     /// it was deleted.
-    async fn expire(&mut self, fresh: &FreshFacts, expires_ms: i64) -> Result<bool, StepError> {
+    async fn expire(
+        &mut self,
+        round: &Round<'_>,
+        fresh: &FreshFacts,
+        expires_ms: i64,
+    ) -> Result<bool, StepError> {
         let context = self.context;
+        if (context.wall_clock_ms)() < expires_ms {
+            return Ok(false);
+        }
+        // Only a search of this round shows that no consumer is waiting for the topic.
+        match &round.subscribers {
+            Some(Ok(_)) => {}
+            Some(Err(error)) => return Err(error.clone()),
+            None => return Ok(false),
+        }
+
+        let since_ms = unneeded_since(&self.kept, self.note.since_ms);
+        let now_ms = round.clock.proven_time_ms(context, since_ms, expires_ms);
         let expiry = Destruction::Expiry {
             own_records: self.kept.contents.own_records(),
             expires_ms,
-            now_ms: (context.wall_clock_ms)(),
+            now_ms: now_ms.await,
         };
-        let Some(clearance) = expiry
-            .clearance()
-            .filter(|_| fresh.is_active_on_source(&self.topic))
+        let Some((standby, clearance)) = fresh.standby_of_copy(&self.topic).zip(expiry.clearance())
         else {
             return Ok(false);
         };
@@ -244,7 +262,8 @@ impl<'c> CheckedCopy<'c> {
         }
 
         self.store().await?;
-        delete(context, &self.topic, self.note.ids.destination, clearance).await?;
+        let copy_id = self.note.ids.destination;
+        delete(context, &self.topic, copy_id, standby, clearance).await?;
         info!(
             mirror = %context.mirror, topic = %self.topic,
             "deleted the copy of a deleted topic on {}, because keep_deleted has passed",
@@ -264,16 +283,25 @@ enum Next {
     End,
 }
 
-/// Checks the copies of the topics in `notes`. `subscribers` has the source's groups that still
-/// subscribe to those topics, and is `None` if they were not looked up this time.
+/// What one check has read for all copies. A fact is `None` if no copy needed it.
+struct Round<'r> {
+    /// The facts from the last listing of both clusters.
+    surroundings: MirrorWideFacts,
+    subscribers: Option<Result<Subscribers, StepError>>,
+    fresh: Option<Result<FreshFacts, StepError>>,
+    clock: &'r Clock,
+}
+
+/// Checks the copies of the topics in `notes`.
 pub(super) async fn check_copies(
     context: &Context,
     source: &Metadata,
     notes: Notes,
-    subscribers: Option<&Subscribers>,
+    search: Search,
+    clock: &Clock,
 ) -> CopyCheckResult {
     let mut checked = CopyCheckResult::default();
-    let reads = stream::iter(notes).map(|(topic, note)| read_copy(context, topic, note));
+    let reads = stream::iter(notes.clone()).map(|(topic, note)| read_copy(context, topic, note));
     let mut copies = Vec::new();
     for copy in reads.buffered(AT_ONCE).collect::<Vec<_>>().await {
         checked.needs_round |= copy.is_none();
@@ -282,18 +310,22 @@ pub(super) async fn check_copies(
 
     let plan = context.pairing.as_ref().map(|pairing| pairing.plan());
     let last_round = surroundings(context, source, plan.as_ref());
-    let needs_groups = |copy: &CheckedCopy<'_>| {
-        copy.is_due(last_round)
-            || (last_round.keep_deleted.is_some() && copy.kept.first_offset_checksums.is_none())
+    let mut round = Round {
+        surroundings: last_round,
+        subscribers: None,
+        fresh: None,
+        clock,
     };
-    let mut fresh = None;
-    if copies.iter().any(needs_groups) {
-        fresh = Some(Box::pin(FreshFacts::read(context)).await);
+    if search == Search::Now || copies.iter().any(|copy| copy.seems_expired(last_round)) {
+        round.subscribers = Some(subscribers::find(context, &notes).await);
+    }
+    if copies.iter().any(|copy| copy.needs_fresh_facts(last_round)) {
+        round.fresh = Some(Box::pin(FreshFacts::read(context)).await);
     }
 
     let decisions: Vec<_> = copies
         .into_iter()
-        .map(|copy| decide(copy, last_round, fresh.as_ref(), subscribers))
+        .map(|copy| decide(copy, &round))
         .collect();
     for (topic, next) in stream::iter(decisions)
         .buffered(AT_ONCE)
@@ -329,17 +361,8 @@ async fn read_copy(
 
 /// Returns the copy's name and its next step. After an error, which is stored for `status`, the
 /// step is `None`.
-async fn decide(
-    mut copy: CheckedCopy<'_>,
-    last_round: MirrorWideFacts,
-    fresh: Option<&Result<FreshFacts, StepError>>,
-    subscribers: Option<&Subscribers>,
-) -> (Arc<str>, Option<Next>) {
-    if let Some(subscribers) = subscribers {
-        copy.kept.subscribers = subscribers.get(&copy.topic).cloned().unwrap_or_default();
-    }
-
-    let next = Box::pin(copy.decide(last_round, fresh)).await;
+async fn decide(mut copy: CheckedCopy<'_>, round: &Round<'_>) -> (Arc<str>, Option<Next>) {
+    let next = Box::pin(copy.decide(round)).await;
     if let Err(error) = &next {
         copy.store_error(error).await;
     }

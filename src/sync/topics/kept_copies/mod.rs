@@ -7,9 +7,10 @@
 //! - The state topic has a *note*, a record which says that the topic is no longer mirrored. So no
 //!   process appends to the copy.
 //! - The whole copy has been read, so any records that clients wrote only to the copy are known. A
-//!   copy with such records does not expire. A replacement first saves all records to other topics.
+//!   copy with such records waits for an operator, and so does one whose topic may have been deleted
+//!   by mistake. A replacement first saves all records to other topics.
 //! - After that, truemirror reads the consumer groups, the source's topics, and which cluster is
-//!   active.
+//!   active. An expiry also needs a time that does not come from the host's wall clock.
 //! - Last, it confirms that the note still exists, which succeeds only while this process
 //!   coordinates the mirror. A failover would have removed the note.
 //! - The DeleteTopics request names the topic ID, so it cannot hit a later topic of the same name.
@@ -17,6 +18,7 @@
 //! `endings` then removes the state records, and a new topic of that name is mirrored as usual.
 
 mod check;
+mod clock;
 mod contents;
 mod old_records;
 mod proof;
@@ -31,11 +33,14 @@ use tokio::time::Instant;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::permit::RepairPermit;
 use truemirror_domain::state_topic::unmirrored::{Unmirrored, UnmirroredCause};
+use truemirror_domain::topics::kept_copy::unneeded_since;
 use truemirror_kafka::cluster::Metadata;
 
 use self::check::check_copies;
+use self::clock::{Clock, Stopwatches};
 use self::old_records::check_old_records;
 use self::replacement::replace;
+use self::subscribers::Search;
 use super::context::Context;
 use super::events::{CopyCheckResult, Effect, Effects, Event};
 use super::schedule::RETRIES;
@@ -69,6 +74,7 @@ pub(super) struct KeptCopies {
     permits: BTreeMap<Arc<str>, RepairPermit>,
     next_check: Instant,
     next_search: Instant,
+    stopwatches: Stopwatches,
 }
 
 impl KeptCopies {
@@ -82,6 +88,7 @@ impl KeptCopies {
             permits: BTreeMap::new(),
             next_check: Instant::now(),
             next_search: Instant::now(),
+            stopwatches: Stopwatches::default(),
         }
     }
 
@@ -119,9 +126,11 @@ impl KeptCopies {
             return;
         }
 
-        let searches = now >= self.next_search
-            || subscribers::may_have_changed(context, &notes, SUBSCRIBER_SEARCH);
-        if searches {
+        let mut search = Search::BeforeExpiry;
+        if now >= self.next_search
+            || subscribers::may_have_changed(context, &notes, SUBSCRIBER_SEARCH)
+        {
+            search = Search::Now;
             self.next_search = now + SUBSCRIBER_SEARCH;
         }
 
@@ -135,17 +144,15 @@ impl KeptCopies {
             } else {
                 IDLE_PAUSE
             };
+        self.stopwatches
+            .follow(&starts_of_keep_time(context, &notes));
+        let clock = Clock::new(self.stopwatches.clone());
+
         notes.retain(|name, _| !self.replacing.contains(name));
         let context = Arc::clone(context);
         effects.push(Effect::run(async move {
-            let subscribers = if searches {
-                subscribers::find(&context, &notes).await
-            } else {
-                None
-            };
-            let checked =
-                Box::pin(check_copies(&context, &source, notes, subscribers.as_ref())).await;
-            Box::pin(check_old_records(&context, &source)).await;
+            let checked = Box::pin(check_copies(&context, &source, notes, search, &clock)).await;
+            Box::pin(check_old_records(&context, &source, &clock)).await;
             Event::CopiesChecked(checked)
         }));
     }
@@ -189,4 +196,18 @@ impl KeptCopies {
             }));
         }
     }
+}
+
+/// The times from which `keep_deleted` runs, for the copies and the rescue topics of old records.
+fn starts_of_keep_time(context: &Context, notes: &Notes) -> BTreeSet<i64> {
+    let model = context.states.model();
+    let copies = model.kept_copies(&context.mirror);
+    let of_copies = notes.iter().map(|(name, note)| match copies.get(name) {
+        Some(copy) => unneeded_since(copy, note.since_ms),
+        None => note.since_ms,
+    });
+
+    let old_records = model.old_records(&context.mirror).into_values();
+    let of_old_records = old_records.filter_map(|note| Some(note.saved?.since_ms));
+    of_copies.chain(of_old_records).collect()
 }

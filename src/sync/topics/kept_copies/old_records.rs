@@ -1,31 +1,36 @@
 //! When a source topic is recreated, the records of its old destination topic are saved to a
 //! separate topic, a *rescue topic*, before the old topic is deleted. This file deletes those
-//! rescue topics once `keep_deleted` has passed, unless a group is reading them. No other rescue
-//! topic expires.
+//! rescue topics once `keep_deleted` has passed, unless a group is reading them or a client has
+//! written to them. No other rescue topic expires.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tracing::{debug, info};
 use truemirror_domain::gate::Destruction;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::unmirrored::{KeepReason, OldRecords, Outlook, SavedRecords};
+use truemirror_domain::state_topic::unmirrored::{
+    Contents, KeepReason, OldRecords, Outlook, SavedRecords,
+};
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_wire::error_code::ErrorCode;
 
+use super::clock::Clock;
+use super::contents::continue_reading;
 use super::proof::{FreshFacts, delete, surroundings};
 use crate::topics::context::Context;
 use crate::topics::step_error::StepError;
 
 /// Checks these rescue topics, and deletes the expired ones. An error is only logged, and the next
 /// check tries again.
-pub(super) async fn check_old_records(context: &Context, source: &Metadata) {
-    if let Err(error) = check(context, source).await {
+pub(super) async fn check_old_records(context: &Context, source: &Metadata, clock: &Clock) {
+    if let Err(error) = check(context, source, clock).await {
         debug!(mirror = %context.mirror, error = error.text(), "cannot check the rescue topics of recreated topics");
     }
 }
 
-async fn check(context: &Context, source: &Metadata) -> Result<(), StepError> {
+async fn check(context: &Context, source: &Metadata, clock: &Clock) -> Result<(), StepError> {
     let model = context.states.model();
     let mut notes = model.old_records(&context.mirror);
 
@@ -57,7 +62,8 @@ async fn check(context: &Context, source: &Metadata) -> Result<(), StepError> {
         if listed.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
             context.remove_note(&name, NoteKind::OldRecords).await?;
         }
-        if !listed.error.is_none() {
+        // A client's records stay in the topic, so there is no need to read it again.
+        if !listed.error.is_none() || note.outlook == Outlook::Kept(KeepReason::OwnRecords) {
             continue;
         }
 
@@ -71,7 +77,7 @@ async fn check(context: &Context, source: &Metadata) -> Result<(), StepError> {
                 fresh = Some(Box::pin(FreshFacts::read(context)).await);
             }
             let expiry = match &fresh {
-                Some(Ok(fresh)) => expire(context, &name, saved, fresh).await,
+                Some(Ok(fresh)) => expire(context, &name, saved, fresh, clock).await,
                 Some(Err(error)) => Err(error.clone()),
                 None => continue,
             };
@@ -97,6 +103,7 @@ async fn expire(
     name: &Arc<str>,
     saved: SavedRecords,
     fresh: &FreshFacts,
+    clock: &Clock,
 ) -> Result<Outlook, StepError> {
     let outlook = match fresh.consumers(name).reader {
         Some(group) => Outlook::Kept(KeepReason::Reader(group)),
@@ -106,20 +113,30 @@ async fn expire(
         return Ok(outlook);
     };
 
-    // Records that exist only on the destination would prevent an expiry. This topic has none,
-    // because they were saved to a separate rescue topic.
+    let now_ms = clock
+        .proven_time_ms(context, saved.since_ms, expires_ms)
+        .await;
+    if now_ms < expires_ms {
+        return Ok(outlook);
+    }
+
+    let own_records = read_whole(context, name, saved).await?.own_records();
+    if own_records != Some(0) {
+        return Ok(Outlook::Kept(KeepReason::OwnRecords));
+    }
+
     let expiry = Destruction::Expiry {
-        own_records: Some(0),
+        own_records,
         expires_ms,
-        now_ms: (context.wall_clock_ms)(),
+        now_ms,
     };
-    if let Some(clearance) = expiry.clearance()
+    if let Some((standby, clearance)) = fresh.standby().zip(expiry.clearance())
         && context
             .read_note(name, NoteKind::OldRecords)
             .await?
             .is_some()
     {
-        delete(context, name, saved.topic_id, clearance).await?;
+        delete(context, name, saved.topic_id, standby, clearance).await?;
         info!(
             mirror = %context.mirror, rescue_topic = %name,
             "deleted the old records of a recreated topic on {}, because keep_deleted has passed",
@@ -127,4 +144,22 @@ async fn expire(
         );
     }
     Ok(outlook)
+}
+
+async fn read_whole(
+    context: &Context,
+    name: &Arc<str>,
+    saved: SavedRecords,
+) -> Result<Contents, StepError> {
+    let ids = BySide {
+        destination: saved.topic_id,
+        ..BySide::default()
+    };
+
+    // The read ends at the first record of a client, so the topic cannot grow faster than it is read.
+    let mut contents = Contents::default();
+    while !contents.is_complete && !contents.has_own_records() {
+        continue_reading(context, name, ids, &mut contents).await?;
+    }
+    Ok(contents)
 }

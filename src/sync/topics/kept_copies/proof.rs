@@ -3,14 +3,13 @@
 //! copy, which topics the source has, and which cluster is active. It then deletes the topic by ID,
 //! so that a newer topic of the same name cannot be hit.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use truemirror_domain::failback::planner::Plan;
-use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::failback::planner::{Plan, Standby};
 use truemirror_domain::gate::Clearance;
 use truemirror_domain::names::abridged;
+use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::topics::kept_copy::{Consumers, MirrorWideFacts};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::delete_topic;
@@ -18,6 +17,7 @@ use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_kafka::consumer_groups::readers::{Readers, reading_groups};
 use truemirror_removal::ClusterGroupOffsets;
 use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::reason_text::is_repair_given_up;
 
 use crate::topics::context::Context;
 use crate::topics::step_error::{NO_REPLICATION_FACTOR, StepError, refused};
@@ -29,9 +29,8 @@ pub(super) struct FreshFacts {
     pub(super) surroundings: MirrorWideFacts,
     readers: Readers,
     consumer_offsets: ClusterGroupOffsets,
-    /// For each topic that is no longer mirrored, which cluster is active. `None` if there is no
-    /// reverse mirror.
-    directions: Option<BTreeMap<Arc<str>, Direction>>,
+    /// `None` if there is no reverse mirror.
+    plan: Option<Plan>,
 }
 
 impl FreshFacts {
@@ -67,7 +66,7 @@ impl FreshFacts {
             source,
             readers,
             consumer_offsets,
-            directions: plan.map(|plan| plan.unmirrored),
+            plan,
         })
     }
 
@@ -78,12 +77,20 @@ impl FreshFacts {
         }
     }
 
-    /// Returns true if the source is the topic's active cluster, according to the stored switch and
-    /// failover commands. Always true if there is no reverse mirror.
-    pub(super) fn is_active_on_source(&self, topic: &str) -> bool {
-        self.directions
-            .as_ref()
-            .is_none_or(|directions| directions.get(topic) == Some(&Direction::Source))
+    /// The proof that the source is the active cluster of a topic that is no longer mirrored.
+    pub(super) fn standby_of_copy(&self, topic: &str) -> Option<Standby> {
+        match &self.plan {
+            Some(plan) => plan.standby_of_kept_copy(topic),
+            None => Some(Standby::without_pair()),
+        }
+    }
+
+    /// The proof that the source is active for all topics.
+    pub(super) fn standby(&self) -> Option<Standby> {
+        match &self.plan {
+            Some(plan) => plan.standby,
+            None => Some(Standby::without_pair()),
+        }
     }
 }
 
@@ -95,14 +102,20 @@ pub(super) fn surroundings(
     plan: Option<&Plan>,
 ) -> MirrorWideFacts {
     let model = context.states.model();
+    let diverged = model.pick_partitions(&context.mirror, |value| {
+        let has_diverged = value.state == PartitionState::Failed && value.divergence.is_some();
+        (has_diverged || is_repair_given_up(value)).then_some(())
+    });
+
     MirrorWideFacts {
         keep_deleted: context.settings.keep_deleted,
         rescues: context.settings.rescue,
         survivor: context.survivor(source),
-        is_standby: match plan {
-            Some(plan) => plan.standby.is_some(),
-            None => !model.has_moved_topics(&context.mirror),
+        destination_use: match plan {
+            Some(plan) => plan.destination_use(),
+            None => model.destination_use(&context.mirror),
         },
+        is_source_behind: !diverged.is_empty(),
     }
 }
 
@@ -110,6 +123,7 @@ pub(super) async fn delete(
     context: &Context,
     topic: &Arc<str>,
     topic_id: TopicId,
+    _: Standby,
     _: Clearance,
 ) -> Result<(), StepError> {
     let destination = &context.destination;

@@ -51,10 +51,15 @@ async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Resul
     copy.continue_reading().await?;
     let saved = copy.kept.contents.clone();
 
-    // No record lacks approval. A copy is only chosen for replacement if `keep_deleted` or an
-    // operator allows the removal of all its records.
+    // `keep_deleted` allows removing the records that came from the source. Any others need an
+    // operator's approval.
+    let unpermitted_records = if copy.is_approved() {
+        0
+    } else {
+        saved.own_records().unwrap_or(u64::MAX)
+    };
     let repair = Destruction::Repair {
-        unpermitted_records: 0,
+        unpermitted_records,
         rescues: context.settings.rescue,
     };
     let clearance = match repair.passage() {
@@ -68,24 +73,26 @@ async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Resul
 
     let fresh = Box::pin(FreshFacts::read(context)).await?;
     copy.continue_reading().await?;
+
+    // Saving the records can have taken long. So the source must still have a new topic, nothing
+    // may be in doubt by now, and the copy must have exactly the records that were saved.
     let old_id = copy.note.ids.source;
     let has_new_topic = fresh
         .source
         .id_of(topic)
         .is_some_and(|id| id != old_id || id.is_zero());
-    let is_due =
-        copy.outlook(fresh.surroundings, Some(fresh.consumers(topic))) == Outlook::Replacing;
-    if !has_new_topic
-        || !is_due
-        || !fresh.is_active_on_source(topic)
-        || !saved.is_complete
-        || copy.kept.contents != saved
-    {
+    let is_due = copy.outlook(fresh.surroundings, &fresh.consumers(topic)) == Outlook::Replacing;
+    let is_all_saved = saved.is_complete && copy.kept.contents == saved;
+    if !has_new_topic || !is_due || !is_all_saved {
         return Ok(());
     }
+    let Some(standby) = fresh.standby_of_copy(topic) else {
+        return Ok(());
+    };
 
     copy.store().await?;
-    delete(context, topic, copy.note.ids.destination, clearance).await?;
+    let copy_id = copy.note.ids.destination;
+    delete(context, topic, copy_id, standby, clearance).await?;
     info!(
         mirror = %context.mirror, %topic,
         "deleted the old copy of a recreated topic on {}; the new topic is mirrored next",

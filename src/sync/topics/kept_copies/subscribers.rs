@@ -5,18 +5,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::debug;
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_kafka::consumer_groups::readers::active_groups;
 
 use super::Notes;
 use crate::topics::context::Context;
+use crate::topics::step_error::StepError;
 
 /// The maximum number of groups that are stored for one deleted topic.
 const NAMED_GROUPS: usize = 20;
 
 /// The subscribing groups of each topic.
 pub(super) type Subscribers = BTreeMap<Arc<str>, Vec<Arc<str>>>;
+
+/// When a check of the copies searches for subscribers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Search {
+    Now,
+    /// Only if a copy is about to expire.
+    BeforeExpiry,
+}
 
 /// True if a new search is worthwhile: a deleted topic had subscribers at the last one, or was
 /// deleted within the `recent` time.
@@ -29,9 +37,8 @@ pub(super) fn may_have_changed(context: &Context, notes: &Notes, recent: Duratio
         || copies.values().any(|copy| !copy.subscribers.is_empty())
 }
 
-/// Returns the subscribers of the deleted topics in `notes`, or `None` if the groups cannot be
-/// described now.
-pub(super) async fn find(context: &Context, notes: &Notes) -> Option<Subscribers> {
+/// Returns the subscribers of the deleted topics in `notes`.
+pub(super) async fn find(context: &Context, notes: &Notes) -> Result<Subscribers, StepError> {
     let is_deleted = |topic: &Arc<str>| {
         notes
             .get(topic)
@@ -39,15 +46,18 @@ pub(super) async fn find(context: &Context, notes: &Notes) -> Option<Subscribers
     };
     let mut subscribers = Subscribers::new();
     if !notes.keys().any(is_deleted) {
-        return Some(subscribers);
+        return Ok(subscribers);
     }
 
     let groups = active_groups(&context.source, &|_| true, context.request_timeout).await;
-    if let Err(error) = &groups {
-        debug!(mirror = %context.mirror, %error, "cannot search for subscribers of deleted topics");
-    }
+    let groups = groups.map_err(|error| {
+        let source = context.source.name();
+        StepError::Waiting(format!(
+            "cannot search for subscribers on {source}: {error}"
+        ))
+    })?;
 
-    for (group, active) in groups.ok()? {
+    for (group, active) in groups {
         for topic in active.subscribed.into_iter().filter(is_deleted) {
             let of_topic = subscribers.entry(topic).or_default();
             if of_topic.len() < NAMED_GROUPS {
@@ -55,5 +65,5 @@ pub(super) async fn find(context: &Context, notes: &Notes) -> Option<Subscribers
             }
         }
     }
-    Some(subscribers)
+    Ok(subscribers)
 }
