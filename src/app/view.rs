@@ -16,7 +16,7 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::status::{
     GroupStatus, HeldTopic, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
-    RecordedPartition, Status,
+    RecordedPartition, Status, TopicError,
 };
 use truemirror_domain::topics::desired::TopicSet;
 use truemirror_domain::types::BrokerId;
@@ -313,6 +313,9 @@ impl View {
 
         status.elsewhere = partitions_elsewhere(model, name, &status.partitions);
         delay_stops(&mut status, &model.last_rounds(name));
+        if self.states.coordinates(name) {
+            add_unreplaced_topics(&mut status, model, name);
+        }
         status.pair = self.states.pairing(name).map(|pairing| pairing.status());
         status.jobs = mirror.jobs.view();
         status.switch = model.switch(name).and_then(|switch| switch.words());
@@ -490,6 +493,25 @@ fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
             let labels = [&*mirror, &*topic, producer.as_str()];
             gauges.with_label_values(&labels).set(writes.records);
         }
+    }
+}
+
+/// Shows the recreated topics that wait for an operator as FAILED. No process owns their
+/// partitions, so the mirror's coordinator reports them.
+fn add_unreplaced_topics(status: &mut MirrorStatus, model: &ReadModel, mirror: &Arc<str>) {
+    for name in model.unreplaced_partitions(mirror) {
+        let reason = model.replacement_reason(mirror, &name.topic);
+        if name.partition == 0 {
+            status.topic_errors.push(TopicError {
+                topic: Arc::clone(&name.topic),
+                reason: reason.clone(),
+            });
+        }
+        status.partitions.push(PartitionStatus {
+            reason: Some(reason),
+            permanent: true,
+            ..PartitionStatus::new(name.topic, name.partition, PartitionState::Failed)
+        });
     }
 }
 

@@ -6,6 +6,7 @@ mod reasons;
 mod resting;
 mod standstill;
 mod unfetched;
+mod unreplaced;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ pub(super) use self::reasons::Limits;
 use self::reasons::{source_servers, status};
 pub(super) use self::resting::{read_resting_ends, resting_ends_read};
 pub(super) use self::unfetched::{read_unfetched_ends, unfetched_ends_read};
+use self::unreplaced::UnreplacedPartitions;
 use super::context::Context;
 use super::partition::{Partition, Partitions, UNKNOWN};
 
@@ -56,6 +58,7 @@ pub(super) struct Reporter {
     /// share.
     held_bytes: i64,
     summary_at: Instant,
+    unreplaced: UnreplacedPartitions,
 }
 
 /// Returns how long a healthy source may take to respond to a fetch. An idle source responds when
@@ -100,10 +103,6 @@ pub(super) fn measure(partitions: &mut Partitions, now: Instant, cx: &Context) {
             metrics.undecided_records.set(records);
         }
     }
-
-    let refused = refused_partitions(cx).map(|status| status.state);
-    let states = partitions.iter().map(Partition::shown_state).chain(refused);
-    cx.parts.metrics.count_partitions(&cx.name, states);
 }
 
 pub(super) fn observations(partitions: &mut Partitions, cx: &Context) -> Observations {
@@ -125,6 +124,7 @@ impl Reporter {
         Self {
             held_bytes: 0,
             summary_at: Instant::now(),
+            unreplaced: UnreplacedPartitions::default(),
         }
     }
 
@@ -137,6 +137,15 @@ impl Reporter {
             .add(bytes.saturating_sub(before));
     }
 
+    fn count_partitions(&mut self, partitions: &Partitions, cx: &Context) {
+        self.unreplaced.update(partitions, cx);
+
+        let owned = partitions.iter().map(Partition::shown_state);
+        let refused = refused_partitions(cx).map(|status| status.state);
+        let states = owned.chain(refused).chain(self.unreplaced.states());
+        cx.parts.metrics.count_partitions(&cx.name, states);
+    }
+
     pub(super) fn report(
         &mut self,
         partitions: &mut Partitions,
@@ -144,6 +153,7 @@ impl Reporter {
         now: Instant,
         cx: &Context,
     ) {
+        self.count_partitions(partitions, cx);
         standstill::log(partitions, limits, long_poll(cx), now, cx);
         publish(partitions, limits, now, cx);
 

@@ -49,6 +49,11 @@ pub(crate) fn count_partitions(
             counts.under_repair += usize::from(record.is_some_and(is_under_repair));
         }
     }
+
+    for _ in facts.states.unreplaced_partitions(facts.mirror) {
+        let failed = PartitionState::Failed.to_string();
+        *counts.by_state.entry(failed).or_default() += 1;
+    }
     Some(counts)
 }
 

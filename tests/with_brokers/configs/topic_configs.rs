@@ -30,7 +30,7 @@ use crate::support::producer::{TestRecord, records};
 use crate::support::proxy::{Action, Rule};
 use crate::support::raw::{on_answer, position};
 use crate::support::settings::Settings;
-use crate::support::status::wait_rounds;
+use crate::support::status::{is_in, wait_rounds};
 use crate::support::steps::{arrives, end, produce, start, wait_in};
 
 /// Api keys.
@@ -491,6 +491,13 @@ async fn configs_and_offsets_of_a_recreated_source_topic_are_not_synced_to_the_o
 
     proxy.clear();
     daemon.wait_logged(&["deleted and recreated", &topic]).await;
+    daemon
+        .wait_until("the HTTP status shows the failure", |status| {
+            let error = &status["mirrors"][0]["topic_errors"][0];
+            error["topic"] == *topic && is_in(status, &topic, 0, "FAILED")
+        })
+        .await;
+
     operator(&mut daemon, "stop", &topic).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     wait_has(destination, &topic, &own).await;

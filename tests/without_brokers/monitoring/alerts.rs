@@ -249,6 +249,14 @@ fn faults() -> Vec<(
             Some(("destination", "us")),
         ),
         (
+            "TruemirrorNotReady",
+            |m| {
+                m.count_partitions("m", [PartitionState::Failed]);
+                finding(m, "obstacle", "source-topic-recreated");
+            },
+            Some(("code", "source-topic-recreated")),
+        ),
+        (
             "TruemirrorTaskOpen",
             |m| finding(m, "task", "c"),
             Some(("source", "eu")),
