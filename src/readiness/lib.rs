@@ -18,6 +18,7 @@ mod facts;
 pub mod finish;
 mod inspector;
 pub mod loss;
+mod move_notes;
 mod read;
 mod rules;
 mod selected;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use truemirror_domain::reasons::Code;
 
+use crate::move_notes::rescue_topics_note;
 use crate::verdict::{Finding, Report, Severity};
 
 impl Report {
@@ -83,8 +84,10 @@ impl SwitchVerdict {
             !due.is_empty() && own.is_some_and(|verdict| verdict.source.active_topics > 0);
 
         let fences_source = own.and_then(|verdict| verdict.fences_source);
+        let rescue_topics = own.and_then(rescue_topics_note).filter(|_| !due.is_empty());
         let switch_runs = report.switch_runs(mirror);
         let mut findings = report.into_findings(mirror, is_selected);
+        findings.extend(rescue_topics);
         let carries_offsets = findings
             .iter()
             .any(|finding| finding.is(Code::OffsetsLeftBehind));

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use truemirror_domain::reasons::Code;
 
+use crate::move_notes::{deleted_topics_note, rescue_topics_note};
 use crate::verdict::{ClusterState, Finding, Report};
 
 /// Whether the cluster that a failover moves away from can be reached.
@@ -36,6 +37,8 @@ pub struct StopVerdict {
     /// The findings about records and topics that the stop leaves behind. They do not include an
     /// unreachable source, which the stop reports itself.
     pub losses: Vec<Finding>,
+    /// What the operator should know before the clients move, although nothing is lost.
+    pub notes: Vec<Finding>,
     /// The selected topics whose clients may use the source, whether or not they have been
     /// mirrored.
     pub topics: BTreeSet<String>,
@@ -54,7 +57,14 @@ pub struct StopVerdict {
 }
 
 impl StopVerdict {
-    pub fn of(report: Report, mirror: &str, is_selected: impl Fn(&str) -> bool) -> Self {
+    /// `is_named` is true for the selected topics that the command gives by name, and not through a
+    /// pattern.
+    pub fn of(
+        report: Report,
+        mirror: &str,
+        is_selected: impl Fn(&str) -> bool,
+        is_named: impl Fn(&str) -> bool,
+    ) -> Self {
         let own = report.mirrors.iter().find(|own| own.mirror == mirror);
         let mut topics: BTreeSet<_> = own.iter().flat_map(|own| own.topics.clone()).collect();
         let contact = own
@@ -70,6 +80,13 @@ impl StopVerdict {
                     own.source.name
                 )
             });
+
+        let is_left_out = |topic: &str| is_selected(topic) && !is_named(topic);
+        let notes = own.into_iter().flat_map(|own| {
+            let deleted = deleted_topics_note(own, is_left_out);
+            deleted.into_iter().chain(rescue_topics_note(own))
+        });
+        let notes = notes.collect();
 
         let mut findings = report.into_findings(mirror, &is_selected);
         let doubts = || {
@@ -99,6 +116,7 @@ impl StopVerdict {
             is_settled: stands_by && contact == SourceContact::Reachable && topics.is_empty(),
             contact,
             losses: findings,
+            notes,
             topics,
             uncertainty: uncertainty.or(other_site),
         }

@@ -171,6 +171,9 @@ pub struct ClusterState {
     /// has ended their mirroring.
     #[serde(skip_serializing_if = "is_zero")]
     pub finished_topics: usize,
+    /// The rescue topics that the cluster has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rescue_topics: Vec<String>,
     /// The rescue topics, in which a repair saved the records that it removed, that truemirror's
     /// state topic names but that the cluster no longer has. Only
     /// [`Depth::Contact`](crate::Depth::Contact) asks for them.
@@ -294,6 +297,9 @@ pub struct Verdict {
     pub destination: ClusterState,
     /// The topics that a switch of all topics must move.
     pub topics: Vec<String>,
+    /// The topics that were deleted on the source, and whose copies the destination keeps.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deleted_topics: Vec<String>,
     /// The maximum number of records that a failover would lose, which is `most_records` of `loss`.
     pub lag: Option<i64>,
     /// The loss of a failover if the source died now. `None` if it was not asked for, or if the

@@ -93,7 +93,10 @@ pub(super) async fn request_stop_verdict(
 
     let response = request_report(args, &request, timeout.min(args.timeout)).await;
     match response {
-        Ok(report) => StopVerdict::of(report, mirror, |topic| selection.contains(topic)),
+        Ok(report) => {
+            let is_named = |topic: &str| selection.name_set.contains(topic);
+            StopVerdict::of(report, mirror, |topic| selection.contains(topic), is_named)
+        }
         // The failover request that follows will hit the same errors and report them.
         Err(error @ (OperateError::Unreachable { .. } | OperateError::Config(_))) => StopVerdict {
             uncertainty: Some(error.first_line()),

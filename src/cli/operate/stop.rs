@@ -110,6 +110,7 @@ async fn stop_and_report(
     };
     let verdict = command.request_verdict(urgency).await;
     eprint(&findings::warnings(&verdict.losses))?;
+    eprint(&findings::labelled("NOTE: ", &verdict.notes))?;
 
     if command.dry_run {
         return Box::pin(command.run_dry_run(flags, &verdict)).await;

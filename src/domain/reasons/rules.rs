@@ -279,7 +279,12 @@ impl Code {
                 in_failover: InFailover::Warns,
                 ..usual
             },
-            Self::DeletedTopicInUse | Self::NotFenced => Rules {
+            Self::DeletedTopicInUse => Rules {
+                loss: LossEffect::LeavesTopicsOut,
+                is_logged: true,
+                ..usual
+            },
+            Self::NotFenced => Rules {
                 is_logged: true,
                 ..usual
             },

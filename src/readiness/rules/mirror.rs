@@ -27,7 +27,7 @@ use super::foreign_writes::foreign_write_findings;
 use super::groups::unsynced_groups;
 use super::initial_sync::{copied_offsets, initial_sync_finding};
 use super::kept_acls::kept_acls_finding;
-use super::kept_copies::kept_copy_findings;
+use super::kept_copies::{deleted_topics, kept_copy_findings};
 use super::last_command::last_command;
 use super::late_groups::late_group_findings;
 use super::late_start::late_start_finding;
@@ -47,6 +47,7 @@ use super::topic_findings::{selected_only_there, topic_findings};
 use super::topics::TopicSurvey;
 use super::unchecked::Unchecked;
 use super::unfenced::unfenced_findings;
+use super::written_copies::{written_on_active_cluster, written_on_destination};
 use crate::depth::Depth;
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Severity::Wait;
@@ -152,6 +153,7 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
     });
     if unjudged.is_none() {
         findings.extend(kept_copy_findings(facts));
+        verdict.deleted_topics = deleted_topics(facts);
     }
     verdict.findings.extend(findings);
     Inspection { verdict, loss }
@@ -170,6 +172,11 @@ fn cluster_state(
         names.filter(|name| is_rescue_topic(name) && response.id_of(name).is_none())
     });
 
+    let listed = cluster.metadata().into_iter().flat_map(|listing| {
+        let names = listing.topics.keys();
+        names.filter(|name| is_rescue_topic(name) && listing.id_of(name).is_some())
+    });
+
     ClusterState {
         name: cluster.name().to_owned(),
         bootstrap_servers: cluster.bootstrap_servers.clone(),
@@ -180,6 +187,7 @@ fn cluster_state(
         is_hindered: matches!(cluster.contact, Seen::Unknown(Unread::Blocked(_))),
         active_topics: active.len() + facts.conflicts.len(),
         finished_topics: 0,
+        rescue_topics: listed.map(ToString::to_string).collect(),
         deleted_rescue_topics: deleted_rescue_topics.map(ToString::to_string).collect(),
     }
 }
@@ -221,6 +229,8 @@ fn add_topic_findings(
 
     findings.extend(topic_findings(facts, survey));
     findings.extend(recreated_findings(facts, &survey.recreated));
+    findings.extend(written_on_active_cluster(facts, unchecked));
+    findings.extend(written_on_destination(facts));
     findings.extend(foreign_write_findings(facts, &of_logs, unchecked));
     findings.extend(initial_sync_finding(facts, moving, unchecked));
     let standby_start = standby_start_findings(facts, &of_logs, unchecked);

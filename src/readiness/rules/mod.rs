@@ -61,3 +61,4 @@ pub(crate) mod unconfirmed;
 pub(crate) mod unfenced;
 pub(crate) mod wanted;
 pub(crate) mod words;
+pub(crate) mod written_copies;

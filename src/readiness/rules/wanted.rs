@@ -26,6 +26,7 @@ use super::topic_findings::deletion_candidates;
 use super::topics::TopicSurvey;
 use super::unchecked::Unchecked;
 use super::words::TOPICS_IN_COMMAND;
+use super::written_copies::copies_on_active_cluster;
 use crate::depth::Depth;
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
@@ -86,6 +87,9 @@ pub(crate) fn wanted_logs(facts: &MirrorFacts<'_>, survey: &TopicSurvey, side: S
     topics.extend(raised_limits(facts, side).into_keys());
     topics.extend(wanted_rescue_topics(facts, side).into_keys());
     topics.extend(unrecorded_fences(facts, &survey.moving));
+    if side == Side::Source {
+        topics.extend(copies_on_active_cluster(facts).into_keys());
+    }
     if facts.is_local {
         topics.extend(facts.conflicts.iter().cloned());
     }
