@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use truemirror_config::is_topic_name;
 use truemirror_kafka::admin::acls::AclSupport;
 
-use super::draft::{Detected, Draft};
+use super::draft::{Detected, Draft, KEEP_DELETED};
 
 /// The value of `on_divergence` at one site, and its effect.
 pub(super) struct Repair {
@@ -140,6 +140,15 @@ pub(super) fn takeover_port(cluster: &Detected) -> Option<String> {
     })
 }
 
+fn deleted_topics(draft: &Draft) -> Option<String> {
+    draft.settings.sets_keep_deleted().then(|| {
+        format!(
+            "keep_deleted is \"{KEEP_DELETED}\":\n    The standby DELETES its copy of a deleted \
+             topic after this time, unless the deletion looks like an accident."
+        )
+    })
+}
+
 /// Returns the summary of all decisions for the screen.
 pub(super) fn summary(drafts: &[Draft], destination: &Detected) -> String {
     let repair_lines = |cluster: &Detected, Repair { policy, effect }| {
@@ -161,6 +170,7 @@ pub(super) fn summary(drafts: &[Draft], destination: &Detected) -> String {
             );
             lines.push(repair_lines(destination, repair_without_pair(destination)));
         }
+        lines.extend(deleted_topics(draft));
         lines.extend([
             write_fence(draft, destination),
             acls(draft, destination),

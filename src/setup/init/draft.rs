@@ -111,12 +111,25 @@ pub(super) struct Settings {
     /// The configuration has mirrors in both directions, for failback.
     pub(super) is_pair: bool,
     pub(super) is_migration: bool,
+    /// The mirror is imported from the configuration of MirrorMaker 2.
+    pub(super) is_imported: bool,
     /// Mirroring skips the existing records (`mirror.topics.start = "latest"`).
     pub(super) starts_at_end: bool,
     pub(super) copies_acls: bool,
     pub(super) prefix: Option<String>,
     /// The topics that MirrorMaker 2 copies.
     pub(super) copied_today: TopicFilter,
+}
+
+/// The value of `mirror.policy.keep_deleted` that `init` writes.
+pub(super) const KEEP_DELETED: &str = "7d";
+
+impl Settings {
+    /// True if the copies of deleted topics expire. A migration ends before they pile up. Users of
+    /// MirrorMaker 2 rely on it never deleting a topic.
+    pub(super) const fn sets_keep_deleted(&self) -> bool {
+        !self.is_migration && !self.is_imported
+    }
 }
 
 /// The source's topics that can be mirrored. Names that start with two underscores belong to tools

@@ -148,6 +148,7 @@ fn request_from_import(
             settings: Settings {
                 is_pair: args.pair.is_some(),
                 is_migration: args.migration,
+                is_imported: true,
                 ..flow.settings
             },
             prefix: flow.prefix,

@@ -9,7 +9,7 @@
 use truemirror_config::{HTTP_BIND, LISTENER_BIND};
 
 use super::decisions::{self, Repair};
-use super::draft::{Detected, Draft};
+use super::draft::{Detected, Draft, KEEP_DELETED};
 use super::takeover::BENEFIT;
 use crate::quoting::{key, value};
 
@@ -36,7 +36,7 @@ pub(super) fn one_way_tables(draft: &Draft, destination: &Detected) -> String {
         text.push_str("fence_standby = true\n");
     }
     text.push_str(&format!("# {effect}\non_divergence = \"{policy}\"\n"));
-    text.push_str(keep_deleted_lines(draft));
+    text.push_str(&keep_deleted_lines(draft));
     if destination.takeover.is_some() {
         text.push_str(&format!("\n[mirror.fill]\n{FILL_METHOD}\n"));
     }
@@ -81,15 +81,15 @@ fence_standby = {has_fence}
     )
 }
 
-/// Returns the setting that limits how long the standby keeps its copy of a deleted topic. A
-/// migration gets none and keeps them all, because it ends before they pile up.
-const fn keep_deleted_lines(draft: &Draft) -> &'static str {
-    if draft.settings.is_migration {
-        return "";
+fn keep_deleted_lines(draft: &Draft) -> String {
+    if !draft.settings.sets_keep_deleted() {
+        return String::new();
     }
-    "# The standby keeps the records of a deleted topic for this long, and then deletes them. A recreated\n\
-     # topic is mirrored again automatically. Without this setting, the records stay until you delete them.\n\
-     keep_deleted = \"7d\"\n"
+    format!(
+        "# The standby keeps the records of a deleted topic for this long, and then deletes them. A recreated\n\
+         # topic is mirrored again automatically. Without this setting, the records stay until you delete them.\n\
+         keep_deleted = \"{KEEP_DELETED}\"\n"
+    )
 }
 
 fn site_table(cluster: &Detected) -> String {

@@ -61,6 +61,7 @@ async fn import_reports_unsupported_settings_and_existing_destination_topics() {
     assert!(!printed.contains("authorizer"), "{printed}");
     assert!(!printed.contains("\"key-"), "{printed}");
     let config = Config::load(&file, None).unwrap();
+    assert_eq!(config.mirrors[0].policy.keep_deleted, None);
     let groups = &config.mirrors[0].groups.filter;
     assert!(groups.matches(&format!("{equal}-1")) && !groups.matches("other"));
 }

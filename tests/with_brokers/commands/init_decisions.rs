@@ -67,6 +67,12 @@ async fn init_for_both_directions_says_that_diverged_topics_are_deleted_and_what
             run.printed
         );
     }
+    assert!(written.contains("\nkeep_deleted = \"7d\"\n"), "{written}");
+    assert!(
+        run.printed.contains("keep_deleted is \"7d\""),
+        "{}",
+        run.printed
+    );
 
     let file = run.file.display();
     let mut rest = run.printed.as_str();
