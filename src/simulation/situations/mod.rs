@@ -8,6 +8,7 @@
 
 #![expect(clippy::future_not_send, reason = "a situation runs on one thread")]
 
+mod accidents;
 mod approval;
 mod commands;
 mod cut_off_process;
@@ -26,6 +27,7 @@ mod stage;
 mod table;
 mod true_verdicts;
 mod unmirrored;
+mod wipes;
 
 use std::collections::BTreeSet;
 use std::fs;

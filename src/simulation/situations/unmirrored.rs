@@ -14,12 +14,12 @@ use super::stage::{Stage, log_of, produce};
 use super::table::{EAST, INTO_WEST, WEST, configuration, configure_pair};
 use crate::kafka::{APPLICATIONS, Commit, Configs, Kafka};
 
-const KEEP_DELETED: Duration = Duration::from_mins(6);
-const POLICY: &str = "policy.keep_deleted = '6m'\n";
+pub(super) const KEEP_DELETED: Duration = Duration::from_mins(6);
+pub(super) const POLICY: &str = "policy.keep_deleted = '6m'\n";
 const FENCE: &str = "policy.fence_standby = true\n";
 
 /// The applications may write to topics whose names begin with `t`.
-const TOPIC: &str = "tickets";
+pub(super) const TOPIC: &str = "tickets";
 const SELECTION: &str = r#"topics.include = ["orders", "invoices", "t.*"]"#;
 
 /// Creates `tickets` with 10 records, all of which the group `support` has consumed.
@@ -28,16 +28,16 @@ fn create_tickets(stage: &Stage) {
     commit(&stage.east, 10);
 }
 
-fn create(cluster: &Kafka, topic: &str, partitions: usize, records: i64) {
+pub(super) fn create(cluster: &Kafka, topic: &str, partitions: usize, records: i64) {
     cluster.change(|state| state.create_topic(topic, partitions, Configs::new()));
     produce(cluster, topic, records);
 }
 
-fn delete(cluster: &Kafka, topic: &str) {
+pub(super) fn delete(cluster: &Kafka, topic: &str) {
     cluster.change(|state| state.delete_topic(topic));
 }
 
-fn commit(cluster: &Kafka, offset: i64) {
+pub(super) fn commit(cluster: &Kafka, offset: i64) {
     let commit = Commit {
         offset,
         ..Commit::default()
@@ -56,17 +56,17 @@ fn committed(cluster: &Kafka) -> Option<i64> {
     )
 }
 
-fn has_topic(cluster: &Kafka, topic: &str) -> bool {
+pub(super) fn has_topic(cluster: &Kafka, topic: &str) -> bool {
     cluster.state().topics.contains_key(topic)
 }
 
-fn is_fenced(cluster: &Kafka, topic: &str) -> bool {
+pub(super) fn is_fenced(cluster: &Kafka, topic: &str) -> bool {
     cluster.state().denies_write(topic, APPLICATIONS)
 }
 
 /// Returns the number of records in each rescue topic of `west`, oldest first. truemirror saves
 /// records to such a topic before it removes them from a mirrored one.
-fn rescued(stage: &Stage) -> Vec<usize> {
+pub(super) fn rescued(stage: &Stage) -> Vec<usize> {
     let state = stage.west.state();
     let rescue_topics = state
         .topics
@@ -83,14 +83,14 @@ fn rescued(stage: &Stage) -> Vec<usize> {
         .collect()
 }
 
-fn assert_mirrored(stage: &Stage, topic: &str) {
+pub(super) fn assert_mirrored(stage: &Stage, topic: &str) {
     assert_eq!(
         log_of(&stage.west, topic).committed(),
         log_of(&stage.east, topic).committed()
     );
 }
 
-async fn start_pair(stage: &mut Stage, policy: &str) {
+pub(super) async fn start_pair(stage: &mut Stage, policy: &str) {
     create_tickets(stage);
     configure_pair(stage, &format!("{FENCE}{policy}"));
     stage.edit_configuration(
@@ -101,7 +101,7 @@ async fn start_pair(stage: &mut Stage, policy: &str) {
     stage.start_together(&[WEST, EAST]).await;
 }
 
-async fn start_mirror(stage: &mut Stage, policy: &str) {
+pub(super) async fn start_mirror(stage: &mut Stage, policy: &str) {
     create_tickets(stage);
     stage.configure(
         INTO_WEST,
@@ -120,9 +120,17 @@ async fn change_selection(stage: &mut Stage, old: &str, new: &str) {
     stage.start_together(&[WEST, EAST]).await;
 }
 
-async fn outlive_keep_deleted(stage: &mut Stage) {
+pub(super) async fn outlive_keep_deleted(stage: &mut Stage) {
     sleep(KEEP_DELETED).await;
     stage.settle().await;
+}
+
+/// Lets an hour pass for a pair. Its processes are down meanwhile, which makes that quick.
+pub(super) async fn pass_an_hour(stage: &mut Stage) {
+    stage.kill_unnoticed(WEST).await;
+    stage.kill_unnoticed(EAST).await;
+    sleep(Duration::from_hours(1)).await;
+    stage.start_together(&[WEST, EAST]).await;
 }
 
 pub(super) async fn pair_after_an_ordinary_week(stage: &mut Stage) {
@@ -411,7 +419,7 @@ fn a_topic_that_had_failed_before_its_deletion_blocks_nothing() {
         delete(&stage.east, TOPIC);
         stage.settle().await;
         stage
-            .expect(INTO_WEST, "status", 0, "a client has written")
+            .expect(INTO_WEST, "status", 4, "a client has written")
             .await;
         let failed = |series: &String| series.contains(TOPIC) && series.contains("FAILED");
         assert!(!stage.metric_series(INTO_WEST).iter().any(failed));
@@ -541,6 +549,7 @@ fn deleted_topics_leave_no_state_records_metrics_or_acls() {
 
     play(async |stage| {
         start_pair(stage, "policy.keep_deleted = '1m'\n").await;
+        pass_an_hour(stage).await;
         let counts = async |stage: &mut Stage, waves: usize, topics_of_wave: usize| {
             for wave in 0..waves {
                 let topics = Vec::from_iter(
