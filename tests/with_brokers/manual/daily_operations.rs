@@ -22,8 +22,9 @@ mod long {
 
         let mut page = Page::read("docs/guide/daily-operations.md");
         produce(&east.kafka, CANARY, 0, &records(1, 3)).await;
-        commit(&east.kafka, "monitor", &[(CANARY, 0, 1)], "").await;
-        wait_offset(&west.kafka, "monitor", CANARY, 1).await;
+        let end = end_of(&east.kafka, CANARY).await;
+        commit(&east.kafka, "monitor", &[(CANARY, 0, end)], "").await;
+        wait_offset(&west.kafka, "monitor", CANARY, end).await;
 
         terminal.run(&page.step("--delete")).await;
         terminal
@@ -38,9 +39,11 @@ mod long {
             .wait_for("truemirror status | grep 'are in sync'")
             .await;
         arrives(&east.kafka, &west.kafka, &[CANARY]).await;
-        assert_eq!(offset(&east.kafka, "monitor", CANARY, 0).await, Some(1));
+        assert_eq!(offset(&east.kafka, "monitor", CANARY, 0).await, Some(end));
 
         // The group has not consumed all records, so this looks like an accident.
+        commit(&east.kafka, "monitor", &[(CANARY, 0, 1)], "").await;
+        wait_offset(&west.kafka, "monitor", CANARY, 1).await;
         east.kafka.delete_topic(CANARY).await;
         east.kafka.create_topic(CANARY, 2, 1, &[]).await;
         produce(&east.kafka, CANARY, 0, &records(2, 2)).await;
