@@ -761,7 +761,7 @@ impl TopicReconciler {
         self.turns.round_ended(context, &mut self.effects);
         let awaits_note = |name: &str| self.unmirrored.awaits_note(name);
         self.topics
-            .on_missed(context, source, awaits_note, &mut self.effects);
+            .on_missed(context, source, absent, awaits_note, &mut self.effects);
 
         self.is_known = true;
         self.set_metadata_topics();

@@ -16,7 +16,7 @@ use truemirror_kafka::cluster::Metadata;
 
 use super::context::Context;
 use super::events::{Effect, Effects};
-use super::topic::{FollowUp, Topic, TopicEvent};
+use super::topic::{Absence, FollowUp, Topic, TopicEvent};
 
 /// The topics by name.
 #[derive(Debug, Default)]
@@ -147,11 +147,13 @@ impl TopicTable {
 
     /// Handles the topics that are missing from the `source` metadata, except those that
     /// `is_explained` accepts. Removes such a topic if the mirror never started on it, and
-    /// otherwise sends it `SourceMissed`.
+    /// otherwise sends it `SourceMissed`. The source has confirmed that the `absent` topics do not
+    /// exist.
     pub(super) fn on_missed(
         &mut self,
         context: &Arc<Context>,
         source: &Metadata,
+        absent: &BTreeSet<Arc<str>>,
         is_explained: impl Fn(&str) -> bool,
         effects: &mut Effects,
     ) {
@@ -162,7 +164,12 @@ impl TopicTable {
             if !topic.is_ready() && !topic.is_begun(context) {
                 return topic.is_busy();
             }
-            topic.on(TopicEvent::SourceMissed, context, effects);
+            let absence = if absent.contains(name) {
+                Absence::Deleted
+            } else {
+                Absence::Hidden
+            };
+            topic.on(TopicEvent::SourceMissed(absence), context, effects);
             true
         });
     }

@@ -12,8 +12,8 @@ use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::Hold;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 
-use super::Topic;
 use super::listing::ListedIdentity;
+use super::{Absence, Topic};
 use crate::topics::context::Context;
 use crate::topics::describe::count;
 use crate::topics::events::{Effects, StepResult, TopicWork};
@@ -34,7 +34,7 @@ pub(in crate::topics) enum TopicEvent<'e> {
         claims: TopicClaims,
     },
     /// The source's metadata does not contain the topic.
-    SourceMissed,
+    SourceMissed(Absence),
     /// The destination's metadata was fetched. `source` is `None` if the source's is not available.
     DestinationListed {
         source: Option<&'e Metadata>,
@@ -102,12 +102,13 @@ impl Topic {
                 claims,
             } => match self.identify(context, original, copy, effects) {
                 ListedIdentity::Same => {
+                    effects.extend(self.resume_if_back(context, original));
                     self.reconcile(context, count(original), copy, claims, effects)
                 }
                 ListedIdentity::Other => {}
                 ListedIdentity::Recovered => return FollowUp::Forget,
             },
-            TopicEvent::SourceMissed => self.on_missed(context, effects),
+            TopicEvent::SourceMissed(absence) => self.on_missed(context, absence, effects),
             TopicEvent::DestinationListed {
                 source,
                 destination,

@@ -7,7 +7,6 @@
 
 use std::sync::Arc;
 
-use tracing::debug;
 use truemirror_domain::failover::additions::is_new;
 use truemirror_domain::partition::write_failed;
 use truemirror_domain::reasons::{Code, Reason};
@@ -24,10 +23,10 @@ use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 
 use super::phase::{Change, CopySighting};
-use super::{Failure, Topic};
+use super::{Failure, Topic, write_states};
 use crate::topics::context::Context;
 use crate::topics::describe::{count, is_led};
-use crate::topics::events::{Effect, Effects, Event, Ready, TopicWork};
+use crate::topics::events::{Effect, Effects, Ready, TopicWork};
 
 /// Whether the topics in the clusters' metadata are still the ones that were being mirrored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,14 +102,14 @@ impl Topic {
         }
 
         let known = self.entry.source_topic_id;
-        if self.deleted
-            && !known.is_zero()
-            && (original.topic_id == known || self.is_untouched(context))
+        if let Some(absence) = self.absence
+            && (absence.is_over(known, original.topic_id)
+                || (!known.is_zero() && self.is_untouched(context)))
         {
-            // The topic had seemed deleted on the source, and is back. Either an ACL had hidden it
-            // temporarily, or it is a new topic and nothing was mirrored since the last stop. A
-            // process that missed the deletion would accept that new topic, so this one does too.
-            self.deleted = false;
+            // The missing topic is back, or it is a new topic and nothing was mirrored since the
+            // last stop. A process that missed the deletion would accept that new topic, so this
+            // one does too.
+            self.absence = None;
             self.phase.apply(Change::CopyGivenUp);
             self.hold_wanted = false;
             self.entry.gate = TopicGate::Unheld;
@@ -168,14 +167,7 @@ impl Topic {
             ));
         }
 
-        let states = context.states.clone();
-        let mirror = Arc::clone(&context.mirror);
-        Some(Effect::run(async move {
-            let responses = states.write(&mirror, writes).await;
-            Event::Written {
-                succeeded: responses.iter().all(Result::is_ok),
-            }
-        }))
+        Some(write_states(context, writes))
     }
 
     fn identify_destination(
@@ -386,47 +378,6 @@ impl Topic {
             && value.state != PartitionState::Stopped
         {
             *partitions = partitions.saturating_add(1);
-        }
-    }
-
-    /// Handles source metadata that lacks the topic, if that was not recognised as an ordinary
-    /// deletion. The source may have lost all of its topics, or an ACL may hide this one.
-    pub(super) fn on_missed(&mut self, context: &Context, effects: &mut Effects) {
-        // A stopped topic must not fail here: the mirror in the other direction may delete it on
-        // our source for a moment, to recreate it. In a process that starts during that moment, the
-        // topic never becomes ready. So it is also enough if the state record shows a completed
-        // stop.
-        let is_finished = context
-            .record(&self.name)
-            .is_some_and(|record| !record.is_unfinished());
-        let is_stopped = context.desired(&self.name) == DesiredState::Stopped
-            && (self.is_ready() || is_finished)
-            && self.states(context).all(|value| {
-                matches!(
-                    value.state,
-                    PartitionState::Stopped | PartitionState::Unknown
-                )
-            });
-
-        let identity = compare_topic_ids(self.entry.source_topic_id, None, self.missed_at_source);
-        self.missed_at_source = self.missed_at_source.saturating_add(1);
-        if self.has_permanent_failure() || is_stopped {
-            return;
-        }
-        if identity == TopicIdentity::Deleted {
-            self.deleted = true;
-            self.fail_if_wanted(
-                context,
-                &Reason::new(Code::SourceTopicDeleted, "the source topic was deleted")
-                    .with_remedy("its copy is kept"),
-                Failure::Permanent,
-            );
-        } else {
-            debug!(
-                mirror = %context.mirror, topic = %self.name,
-                "topic missing in the source's listing"
-            );
-            effects.push(Effect::Retry);
         }
     }
 

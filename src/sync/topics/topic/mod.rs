@@ -7,6 +7,7 @@
 //! asynchronous work such as creating the topic. This file has the transitions that they share. It
 //! only queues steps, and sends no requests.
 
+mod absence;
 mod event;
 mod listing;
 mod phase;
@@ -17,13 +18,15 @@ use std::sync::Arc;
 
 use tracing::{error, warn};
 use truemirror_domain::reasons::Reason;
+use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::standing::TopicBlocker;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
 use truemirror_domain::types::TopicId;
 use truemirror_wire::reason_text;
 
+pub(super) use self::absence::Absence;
 pub(super) use self::event::{FollowUp, TopicEvent};
 use self::phase::{Change, CopySighting, SeenRecords, TopicPhase};
 use super::context::Context;
@@ -32,7 +35,7 @@ use super::events::{Effect, Effects, Event, Ready, TopicWork};
 /// How long a topic stays FAILED.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Failure {
-    /// Until an operator recovers it, or a source topic that seemed deleted is accepted again.
+    /// Until an operator recovers it, or a source topic that was missing is accepted again.
     Permanent,
     /// Until a later listing of both clusters shows that the cause is gone.
     Temporary,
@@ -53,8 +56,8 @@ pub(super) struct Topic {
     new_claim: bool,
     /// How many listings of the source in a row have lacked the topic.
     missed_at_source: u32,
-    /// The topic has failed because the source's listings do not have it any more.
-    deleted: bool,
+    /// Set if the topic has failed because the source's listings do not have it any more.
+    absence: Option<Absence>,
     last_copy: CopySighting,
     /// The epoch of the state record for which the topic's configs were last restored. The same
     /// state record must not cause a second restore.
@@ -82,7 +85,7 @@ impl Topic {
             hold_wanted: false,
             new_claim: false,
             missed_at_source: 0,
-            deleted: false,
+            absence: None,
             last_copy: CopySighting::Same,
             restored_by: None,
             logged: None,
@@ -295,4 +298,15 @@ impl Topic {
             );
         }
     }
+}
+
+fn write_states(context: &Context, writes: Vec<(MirrorPartition, PartitionWrite)>) -> Effect {
+    let states = context.states.clone();
+    let mirror = Arc::clone(&context.mirror);
+    Effect::run(async move {
+        let responses = states.write(&mirror, writes).await;
+        Event::Written {
+            succeeded: responses.iter().all(Result::is_ok),
+        }
+    })
 }
