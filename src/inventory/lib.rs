@@ -12,6 +12,7 @@ mod facts;
 mod groups;
 mod listed;
 pub mod logs;
+pub mod recreation;
 mod states;
 
 pub use self::access::Access;

@@ -45,6 +45,9 @@ pub(crate) struct Details {
     /// For a copy that starts at a higher offset than its source: whether all records that it is
     /// missing are older than the source's `retention.ms`.
     pub(crate) expired_starts: Readings<TopicPartition, bool>,
+    /// On a source without topic IDs: whether the records of a partition show that its topic was
+    /// recreated.
+    pub(crate) recreated_logs: Readings<TopicPartition, bool>,
     /// By topic: the number of offsets that may hold a record that exists only on this cluster.
     pub(crate) own_records: BySide<Readings<Arc<str>, u64>>,
     /// The records of each partition that a failover would lose. For a partition without an entry,
@@ -75,6 +78,7 @@ impl Details {
         rescue_topics: not_asked(),
         foreign_writes: Readings::NOT_ASKED,
         expired_starts: Readings::NOT_ASKED,
+        recreated_logs: Readings::NOT_ASKED,
         own_records: not_asked(),
         uncopied: BTreeMap::new(),
     };

@@ -18,6 +18,7 @@ use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_domain::topics::size_limit::RETENTION_BYTES;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::TopicConfig;
+use truemirror_inventory::recreation::RecreationCheck;
 use truemirror_kafka::admin::effective;
 
 use super::connections::{Connections, Readers};
@@ -100,11 +101,13 @@ impl<'r> DetailReader<'r> {
             details.configs,
             details.authorizers,
             details.broker_configs,
+            details.recreated_logs,
         ) = tokio::join!(
             read_positions(readers, facts, &survey, &mut details),
             self.read_configs(configs),
             self.read_authorizers(&survey),
             self.read_broker_configs(&survey),
+            self.read_recreated_logs(&survey),
         );
 
         self.read_records(&survey, &mut details).await;
@@ -117,6 +120,7 @@ impl<'r> DetailReader<'r> {
     pub(crate) async fn for_last_look(&self, survey: &TopicSurvey) -> Details {
         let mut details = Details::NOT_ASKED;
         read_positions(&self.readers, &self.facts, survey, &mut details).await;
+        details.recreated_logs = self.read_recreated_logs(survey).await;
         if self.facts.measured.has_failed_acl_sync {
             details.authorizers = self.read_authorizers(survey).await;
         }
@@ -267,6 +271,26 @@ impl<'r> DetailReader<'r> {
             destination,
         }
         .map(|configs| configs.map(|configs| effective(&configs)).into())
+    }
+
+    async fn read_recreated_logs(&self, survey: &TopicSurvey) -> Readings<TopicPartition, bool> {
+        let facts = &self.facts;
+        let listings = facts.source.metadata().zip(facts.destination.metadata());
+        let Some((source, destination)) = listings else {
+            return Readings::NOT_ASKED;
+        };
+
+        let check = RecreationCheck {
+            mirror: facts.mirror,
+            states: facts.states,
+            clusters: self.readers.map(|reader| reader.cluster),
+            listings: BySide {
+                source,
+                destination,
+            },
+            time_limit: self.readers.source.time_limit,
+        };
+        Box::pin(check.read(&|topic| survey.moving.contains(topic))).await
     }
 
     /// Reads the individual records that explain why the offsets of two logs differ, and the rescue

@@ -12,6 +12,7 @@ use super::differences::difference_findings;
 use super::groups::CONSUMER_OFFSETS;
 use super::late_groups::late_group_findings;
 use super::permissions::{AclSync, permission_findings};
+use super::recreated_logs::recreated_logs_finding;
 use super::standby_start::standby_start_findings;
 use super::topics::TopicSurvey;
 use super::unchecked::{Check, Unchecked};
@@ -34,6 +35,7 @@ pub(crate) fn last_look(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Fi
     let of_logs = log_differences(facts, moving);
     let mut findings = standby_start_findings(facts, &of_logs, &mut unchecked);
     findings.extend(late_group_findings(facts, &mut unchecked));
+    findings.extend(recreated_logs_finding(facts, &mut unchecked));
 
     // The switch itself has just compared the logs and synced the offsets. So only two differences
     // are left to check: a destination offset that is ahead, and groups that are hidden from the

@@ -41,6 +41,7 @@ use super::permissions::{AclSync, permission_findings};
 use super::processes::{process_findings, processes};
 use super::read_fence::read_fence_findings;
 use super::recreated::recreated_findings;
+use super::recreated_logs::recreated_logs_finding;
 use super::size_limits::size_limit_findings;
 use super::standby_start::standby_start_findings;
 use super::topic_findings::{selected_only_there, topic_findings};
@@ -229,6 +230,7 @@ fn add_topic_findings(
 
     findings.extend(topic_findings(facts, survey));
     findings.extend(recreated_findings(facts, &survey.recreated));
+    findings.extend(recreated_logs_finding(facts, unchecked));
     findings.extend(written_on_active_cluster(facts, unchecked));
     findings.extend(written_on_destination(facts));
     findings.extend(foreign_write_findings(facts, &of_logs, unchecked));

@@ -48,6 +48,7 @@ pub(crate) mod probes;
 pub(crate) mod processes;
 pub(crate) mod read_fence;
 pub(crate) mod recreated;
+pub(crate) mod recreated_logs;
 pub(crate) mod rescue_topics;
 pub(crate) mod size_limits;
 pub(crate) mod skips;

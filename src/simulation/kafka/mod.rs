@@ -115,6 +115,8 @@ pub(crate) struct State {
     /// The brokers have lost their leader epoch history. A fetch beyond the end of a log is then
     /// out of range, instead of getting a diverging epoch.
     pub(crate) has_lost_epochs: bool,
+    /// The metadata has no topic IDs, as with an `inter.broker.protocol.version` below 2.8.
+    pub(crate) has_no_topic_ids: bool,
     /// Topics that truemirror may not create.
     pub(crate) create_denied: BTreeSet<Arc<str>>,
     pub(crate) has_authorizer: bool,
@@ -137,6 +139,14 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn now_ms(&self) -> i64 {
         truemirror_host::wall_clock_ms() - self.clock_behind_ms
+    }
+
+    /// Produce v13 names topics only by ID. No Kafka version that can run without IDs supports it.
+    fn supported(&self, mut api: ApiVersion) -> ApiVersion {
+        if self.has_no_topic_ids && api.api_key == produce::ProduceRequest::API_KEY {
+            api.max_version = 11;
+        }
+        api
     }
 }
 
@@ -280,13 +290,14 @@ macro_rules! requests {
     ) => {
         impl State {
             fn api_versions(&self, _: ApiVersionsRequest) -> ApiVersionsResponse {
+                let offered = [
+                    $(ApiVersion::of::<$read>(),)*
+                    $(ApiVersion::of::<$local>(),)*
+                    $(ApiVersion::of::<$change>(),)*
+                    $(ApiVersion::of::<$wait>(),)*
+                ];
                 ApiVersionsResponse {
-                    api_keys: vec![
-                        $(ApiVersion::of::<$read>(),)*
-                        $(ApiVersion::of::<$local>(),)*
-                        $(ApiVersion::of::<$change>(),)*
-                        $(ApiVersion::of::<$wait>(),)*
-                    ],
+                    api_keys: offered.map(|api| self.supported(api)).into(),
                     finalized_features: vec![FinalizedFeatureKey {
                         name: "metadata.version".into(),
                         max_version_level: METADATA_VERSION,

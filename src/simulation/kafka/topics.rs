@@ -124,6 +124,14 @@ impl State {
         Ok(Arc::clone(name))
     }
 
+    fn shown_id(&self, id: TopicId) -> Uuid {
+        if self.has_no_topic_ids {
+            Uuid::nil()
+        } else {
+            Uuid::from_bytes(id.0)
+        }
+    }
+
     pub(super) fn metadata(&mut self, request: MetadataRequest) -> MetadataResponse {
         let names: Vec<TopicName> = match request.topics {
             Some(topics) => topics.into_iter().filter_map(|topic| topic.name).collect(),
@@ -173,7 +181,7 @@ impl State {
             });
 
             shown
-                .with_topic_id(Uuid::from_bytes(topic.id.0))
+                .with_topic_id(self.shown_id(topic.id))
                 .with_partitions(partitions.collect())
         });
 
@@ -386,7 +394,7 @@ impl State {
             }
 
             let id = self.create_topic(&new.name, new.num_partitions.try_into().unwrap(), own);
-            result.with_topic_id(Uuid::from_bytes(id.0))
+            result.with_topic_id(self.shown_id(id))
         });
         CreateTopicsResponse::default().with_topics(results.collect())
     }

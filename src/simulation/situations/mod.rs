@@ -25,6 +25,7 @@ mod moved_configs;
 mod readiness;
 mod stage;
 mod table;
+mod topic_identity;
 mod true_verdicts;
 mod unmirrored;
 mod wipes;

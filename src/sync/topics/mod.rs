@@ -44,6 +44,7 @@ mod selection;
 mod size_limit;
 mod source_id;
 mod source_states;
+mod source_without_ids;
 mod step_error;
 mod steps;
 mod table;
@@ -651,6 +652,15 @@ impl TopicReconciler {
             return;
         }
         self.next_measurement = Instant::now() + self.mirror.refresh_interval / 2;
+
+        if let Some(source) = &source {
+            let listings = BySide {
+                source: Arc::clone(source),
+                destination: Arc::clone(&destination),
+            };
+            self.effects
+                .extend(source_without_ids::review(&self.context, listings));
+        }
 
         let context = Arc::clone(&self.context);
         self.effects.push(Effect::run(async move {

@@ -52,6 +52,7 @@ use super::reasons::{self, clear_divergence, give_up, partition_states, show_blo
 use super::repair_facts::RepairFacts;
 use super::repair_guard::{destination_ends, note_repair, repair_guard};
 use super::rescue::{RescueScope, save_records};
+use super::source_without_ids::note_if_recreated;
 use super::step_error::{NO_REPLICATION_FACTOR, RepairError, StepError, refused};
 use super::transactions::{ensure_transactions_ended, ensure_transactions_ended_or_alive};
 use super::truncate::{
@@ -158,7 +159,13 @@ async fn run_actions(
                     partitions: count(&new_copy),
                 }));
             }
-            Next::Begin { .. } => {}
+            Next::Begin { .. } => {
+                // The old records of a recreated topic are no divergence, so `on_divergence` does
+                // not allow their removal. With topic IDs, such a topic never gets here.
+                if source_topic_id.is_zero() && Box::pin(note_if_recreated(context, topic)).await? {
+                    return Ok(None);
+                }
+            }
             Next::Delete { .. } => {
                 give_partitions_back(context, topic).await?;
                 sleep(DRAIN).await;
