@@ -13,6 +13,7 @@ use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::failover::outside_positions::Signs;
 use truemirror_domain::failover::source_liveness::{SILENT, VERDICT_WAIT};
+use truemirror_domain::failover::waiting_consumers::WaitingConsumers;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::types::BrokerId;
 use truemirror_failover::application_signs::read_signs;
@@ -22,6 +23,7 @@ use truemirror_readiness::finish::{FinishReport, FinishScope};
 use truemirror_readiness::{Depth, Report};
 use truemirror_server::{Forecasts, MirrorService, Sources, StatusSource};
 use truemirror_sync::access::left_fences;
+use truemirror_sync::topics::waiting_consumers;
 use truemirror_wire::mirror_rpc::{
     DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest, EpochForecast,
     MirrorMember, MirrorRemovals, RemovalQuery,
@@ -208,6 +210,15 @@ impl Sources for View {
     fn removals(&self, query: RemovalQuery) -> Option<BoxFuture<'static, MirrorRemovals>> {
         let previews = self.mirror(&query.mirror_name)?.previews;
         Some(async move { previews.answer(&query).await }.boxed())
+    }
+
+    fn waiting_consumers(
+        &self,
+        mirror: &str,
+        topics: Vec<Arc<str>>,
+    ) -> BoxFuture<'static, Option<WaitingConsumers>> {
+        let source = self.mirror(mirror).map(|view| view.lister.context.source);
+        Box::pin(async move { waiting_consumers::read(&source?, topics).await })
     }
 
     fn lift_left_fences(

@@ -30,6 +30,7 @@ mod service;
 mod start;
 mod stop;
 mod switch;
+mod undo;
 mod users_watch;
 
 use std::sync::Arc;

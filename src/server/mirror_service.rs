@@ -14,6 +14,7 @@ use truemirror_config::TopicFilter;
 use truemirror_coordinator::{Handle, TopicSelector};
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::outside_positions::Signs;
+use truemirror_domain::failover::waiting_consumers::WaitingConsumers;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::status::Status;
 use truemirror_readiness::Report;
@@ -84,6 +85,14 @@ pub trait Sources: Send + Sync {
     /// Copies the configs of these topics from the source one last time before a stop, within
     /// seconds.
     fn copy_configs(&self, mirror: &str, topics: BTreeSet<Arc<str>>) -> BoxFuture<'static, ()>;
+
+    /// Reads which groups on the source subscribe to those `topics` that it has deleted, within
+    /// seconds; `None` if that is unknown.
+    fn waiting_consumers(
+        &self,
+        mirror: &str,
+        topics: Vec<Arc<str>>,
+    ) -> BoxFuture<'static, Option<WaitingConsumers>>;
 
     /// Removes the ACLs that block producers (write fences) from these topics of the destination.
     /// The mirror in the opposite direction may have left them there.

@@ -111,6 +111,9 @@ impl MirrorService {
             sources.copy_configs(mirror, recorded.clone()).await;
         }
         let listed_so_far = early_listing.as_ref().unwrap_or(&Listing::Unknown);
+        let awaited = self
+            .check_waiting_consumers(mirror, &recorded, &patterns, listed_so_far)
+            .await?;
         let additions = self.additions_of(&request, &recorded, listed_so_far);
 
         let pairing = self.states.pairing(mirror);
@@ -189,7 +192,7 @@ impl MirrorService {
             self.lift_left_fences(mirror, &outcomes).await?;
         }
 
-        Ok(stop_results(&request, outcomes, &records))
+        Ok(stop_results(&request, outcomes, &records, &awaited))
     }
 
     /// Returns, for each of these topics, what the stop must still copy because the source has
@@ -301,11 +304,13 @@ impl MirrorService {
 }
 
 /// Builds the result of each topic, which also tells whether its leader epochs will be raised.
-/// `records` are the topics' state records from before the stop.
+/// `records` are the topics' state records from before the stop. `awaited` are the deleted topics
+/// that consumers may be waiting for.
 fn stop_results(
     request: &StopMirrorTopicsRequest,
     outcomes: Outcomes,
     records: &BTreeMap<Arc<str>, TopicValue>,
+    awaited: &BTreeSet<Arc<str>>,
 ) -> Vec<MirrorTopicResult> {
     let mut results = Vec::new();
     for (name, outcome) in outcomes {
@@ -315,10 +320,14 @@ fn stop_results(
             topic.desired == DesiredState::Stopped && topic.leader_epochs.raise == Raise::Off
         });
         let raises = request.raise_epochs && outcome.is_ok() && !was_stopped_without_raise;
+        let is_awaited = outcome.is_ok() && awaited.contains(&name);
 
+        // A result has room for one remark, and the command fails without the first.
         let mut result = topic_result(name, outcome);
         if raises {
             result.set_remark(TopicRemark::RaisesEpochs);
+        } else if is_awaited {
+            result.set_remark(TopicRemark::ConsumersMayWait);
         }
         results.push(result);
     }

@@ -7,7 +7,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use truemirror_domain::failover::source_liveness::VERDICT_WAIT;
 use truemirror_domain::reasons::Code;
-use truemirror_readiness::{Depth, Finding, Report, Severity, StopVerdict, SwitchVerdict};
+use truemirror_readiness::{
+    Depth, Finding, Report, Severity, SourceContact, StopVerdict, SwitchVerdict,
+};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
@@ -95,7 +97,17 @@ pub(super) async fn request_stop_verdict(
     match response {
         Ok(report) => {
             let is_named = |topic: &str| selection.name_set.contains(topic);
-            StopVerdict::of(report, mirror, |topic| selection.contains(topic), is_named)
+            let mut verdict =
+                StopVerdict::of(report, mirror, |topic| selection.contains(topic), is_named);
+
+            // The finding about subscribers can be a minute old, and the operator may have stopped
+            // them since. The server reads the groups again for the topics that a failover names.
+            if verdict.contact == SourceContact::Reachable && !selection.has_patterns() {
+                verdict.losses.retain(|finding| {
+                    !finding.is(Code::DeletedTopicInUse) || finding.blocks_switch()
+                });
+            }
+            verdict
         }
         // The failover request that follows will hit the same errors and report them.
         Err(error @ (OperateError::Unreachable { .. } | OperateError::Config(_))) => StopVerdict {

@@ -11,9 +11,9 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_readiness::StopVerdict;
-use truemirror_terminal::output::{counted, to_json};
+use truemirror_terminal::output::{abridged, counted, to_json};
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::AbandonSourceRequest;
+use truemirror_wire::mirror_rpc::{AbandonSourceRequest, TopicRemark};
 
 use super::arguments::StopFlags;
 use super::change::{Change, ChangeResponse, TopicCommand};
@@ -272,6 +272,7 @@ impl TopicCommand<'_> {
         if outcome.is_empty() {
             return Ok(true);
         }
+        self.warn_of_waiting_consumers(outcome)?;
         if !self.clusters.is_pair() {
             return self.print_outcome(outcome);
         }
@@ -296,6 +297,24 @@ impl TopicCommand<'_> {
         }
         self.output.say(&text)?;
         Ok(accepted == outcome.topics.len())
+    }
+
+    fn warn_of_waiting_consumers(&self, outcome: &ChangeResponse) -> Result<(), OperateError> {
+        const NAMED_TOPICS: usize = 5;
+
+        let results = outcome.topics.iter();
+        let awaited = results.filter(|topic| topic.remark() == Some(TopicRemark::ConsumersMayWait));
+        let topics: Vec<_> = awaited.map(|topic| Arc::clone(&topic.name)).collect();
+        if topics.is_empty() {
+            return Ok(());
+        }
+
+        let source = self.clusters.names().source;
+        eprint(&format!(
+            "WARNING: consumers on {source} may be waiting for deleted topics: {}. Stop them, or \
+             they lose their offsets when the topics are mirrored back.\n",
+            abridged(&topics, NAMED_TOPICS)
+        ))
     }
 
     /// False, with a message, if `--raise-epochs` has no effect on a topic.

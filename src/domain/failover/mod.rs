@@ -15,3 +15,4 @@ pub mod producer_ids;
 pub mod source_liveness;
 pub mod stop_result;
 pub mod switch;
+pub mod waiting_consumers;

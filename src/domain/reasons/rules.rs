@@ -282,6 +282,7 @@ impl Code {
             Self::DeletedTopicInUse => Rules {
                 loss: LossEffect::LeavesTopicsOut,
                 is_logged: true,
+                in_failover: InFailover::Warns,
                 ..usual
             },
             Self::NotFenced => Rules {

@@ -55,6 +55,7 @@ mod transactions;
 mod truncate;
 mod turns;
 mod unmirrored;
+pub mod waiting_consumers;
 mod waiting_repairs;
 mod wipes;
 

@@ -37,13 +37,16 @@ pub enum TopicRemark {
     /// `recover` retries nothing, and only dismisses some other warning that needed an operator's
     /// action.
     AcknowledgesFinding,
+    /// The source has deleted the stopped topic, and consumers there may be waiting for it.
+    ConsumersMayWait,
 }
 
 impl TopicRemark {
-    const ALL: [Self; 3] = [
+    const ALL: [Self; 4] = [
         Self::RaisesEpochs,
         Self::AcknowledgesWrites,
         Self::AcknowledgesFinding,
+        Self::ConsumersMayWait,
     ];
 
     /// Other versions compare these sentences, so they must not change.
@@ -52,6 +55,7 @@ impl TopicRemark {
             Self::RaisesEpochs => "the stop raises the leader epochs",
             Self::AcknowledgesWrites => "the recovery acknowledges the writes after the stop",
             Self::AcknowledgesFinding => "acknowledges the task",
+            Self::ConsumersMayWait => "consumers may be waiting for the deleted topic",
         }
     }
 }
