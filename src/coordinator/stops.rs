@@ -18,7 +18,7 @@ use super::model::ReadModel;
 pub struct SourceWait {
     /// The source has responded during the stop.
     pub has_answered: bool,
-    /// An operator has told the stop not to wait for the source any longer.
+    /// See [`StopNote::is_abandoned`].
     pub is_abandoned: bool,
 }
 

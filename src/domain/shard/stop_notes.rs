@@ -12,6 +12,7 @@ use crate::failback::snapshot::Direction;
 use crate::state_topic::notes::{Note, NoteKey, NoteKind};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::stop::{StopNote, StopResult};
+use crate::state_topic::unmirrored::Unmirrored;
 use crate::state_topic::values::Addition;
 
 /// The facts about a stop that the caller must supply, because they are not in the state topic
@@ -47,6 +48,11 @@ impl Draft<'_> {
             record.is_some_and(|record| record.desired != DesiredState::Stopped)
         };
         let names = topics.iter().map(|(name, _)| name);
+        let has_lost_original = |topic: &&Arc<str>| {
+            self.unmirrored(mirror, topic)
+                .is_some_and(Unmirrored::has_lost_original)
+        };
+        let deleted: BTreeSet<_> = names.clone().filter(has_lost_original).collect();
         let copied: BTreeSet<_> = names.filter(is_copied).collect();
         let promoted = command.map(|command| self.promoted_by(mirror, command));
 
@@ -76,6 +82,8 @@ impl Draft<'_> {
             if ends_copy || is_promoted {
                 let note = StopNote {
                     source_has_answered: facts.source_has_answered,
+                    // A deleted topic has no last records to wait for.
+                    is_abandoned: deleted.contains(topic),
                     is_uncopied: !ends_copy || facts.still_stopped.contains(topic),
                     ..StopNote::default()
                 };

@@ -13,7 +13,8 @@ use crate::append::unconfirmed::UnconfirmedOffsets;
 pub struct StopNote {
     /// The source has responded during the stop.
     pub source_has_answered: bool,
-    /// An operator has told the stop not to wait for the source any longer.
+    /// The stop does not wait for the source: an operator has said so, or the source has deleted
+    /// the topic.
     pub is_abandoned: bool,
     /// The mirror had not begun to copy the topic, so no process has progress to report for its
     /// partitions.

@@ -43,6 +43,14 @@ impl Unmirrored {
         self.cause != UnmirroredCause::Finished
     }
 
+    /// True if the source has deleted the topic that the copy was made from.
+    pub const fn has_lost_original(&self) -> bool {
+        matches!(
+            self.cause,
+            UnmirroredCause::Deleted | UnmirroredCause::Recreated
+        )
+    }
+
     /// True if the source has a new topic under this name. `is_listed` says that the source's
     /// metadata has the name, which can be known before `cause` is updated.
     pub fn is_recreated(&self, is_listed: bool) -> bool {

@@ -124,7 +124,8 @@ pub(super) fn inputs(
 }
 
 /// Continues the stop without the source's last records, if an operator has ended the wait for
-/// them. The records stay on the source, and the result of the stop counts them.
+/// them, or has failed over a deleted topic. Any such records stay on the source, and the result of
+/// the stop counts them.
 pub(super) fn end_abandoned_wait(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
     let waits_for_source = matches!(
         partition.state().stop(),
@@ -136,7 +137,9 @@ pub(super) fn end_abandoned_wait(partition: &mut Partition, cx: &Context, effect
             .source_wait(&cx.name, &partition.name().topic)
             .is_abandoned
     {
-        let reason = "an operator has ended the wait for the source".to_owned();
+        let reason =
+            "an operator has ended the wait for the source, or the topic was deleted there"
+                .to_owned();
         partition.on(Event::GiveUp(GiveUpReason::Other(reason)), cx, effects);
         effects.schedule(partition.key(), PartitionAction::ReadSourceEnds);
     }
