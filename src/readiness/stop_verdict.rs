@@ -48,6 +48,9 @@ pub struct StopVerdict {
     pub starting_late: BTreeSet<String>,
     /// The topics whose logs could not be read, so their oldest records may be missing too.
     pub unchecked: BTreeSet<String>,
+    /// The topics that are no longer mirrored. A failover moves the copy of one that it names, even
+    /// if the destination is active for all other topics.
+    pub unmirrored: BTreeSet<String>,
     /// Why the source may have unmirrored records in other topics too.
     pub uncertainty: Option<String>,
     pub contact: SourceContact,
@@ -70,6 +73,12 @@ impl StopVerdict {
         let contact = own
             .map(|own| SourceContact::of(&own.source))
             .unwrap_or_default();
+        let unmirrored = own
+            .iter()
+            .flat_map(|own| &own.findings)
+            .filter(|one| one.is(Code::NoLongerMirrored) || one.is(Code::SourceTopicRecreated))
+            .flat_map(|finding| finding.topics.clone())
+            .collect();
         let stands_by = own.is_some_and(|own| own.pair.is_some() && own.stands_by());
         let other_site = own
             .filter(|own| own.pair.is_some() && own.topics.is_empty())
@@ -113,6 +122,7 @@ impl StopVerdict {
             incomplete: topics_with(Code::NotCopied),
             starting_late: topics_with(Code::StandbyStartsLate),
             unchecked,
+            unmirrored,
             is_settled: stands_by && contact == SourceContact::Reachable && topics.is_empty(),
             contact,
             losses: findings,

@@ -206,9 +206,9 @@ impl<'p> Preview<'p> {
     /// The topics for which the destination is not active yet, sorted: those of `requested`, and
     /// the newest topics of the source.
     fn moving_topics(&self, requested: &[Arc<str>]) -> Vec<Arc<str>> {
-        let mut topics = BTreeSet::new();
-        if !self.verdict.is_settled {
-            topics.extend(requested.iter().cloned());
+        let mut topics: BTreeSet<_> = requested.iter().cloned().collect();
+        if self.verdict.is_settled {
+            topics.retain(|topic| self.verdict.unmirrored.contains(&**topic));
         }
         for stopped in self.forecast.iter().flat_map(Forecast::stopped_topics) {
             topics.remove(stopped);
