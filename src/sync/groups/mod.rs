@@ -22,6 +22,7 @@ mod deleted;
 mod idle;
 mod inherited;
 mod invalid_offsets;
+mod kept_offsets;
 mod last_round;
 pub mod late_groups;
 mod offsets;

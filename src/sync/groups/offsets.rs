@@ -21,7 +21,7 @@ use super::records::Change;
 
 /// An offset is committed again after this time, because brokers expire offsets that nobody renews
 /// (`offsets.retention.minutes`).
-const RENEWED_AFTER: Duration = Duration::from_secs(3_600);
+pub(super) const RENEWED_AFTER: Duration = Duration::from_secs(3_600);
 
 /// The number of OffsetCommit requests in flight. A broker responds only once the offsets are
 /// replicated.

@@ -27,6 +27,7 @@ use super::commit::commit;
 use super::commit_wait::CommitWait;
 use super::deleted::SeenOffsets;
 use super::idle::IdleGroups;
+use super::kept_offsets::KeptOffsets;
 use super::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
 use super::records::RoundRecords;
 use super::same_logs::SameLogs;
@@ -51,6 +52,7 @@ pub(super) struct OffsetCopy {
     same_logs: SameLogs,
     seen: SeenOffsets,
     idle: IdleGroups,
+    kept_offsets: KeptOffsets,
     /// Syncs offsets from mirrored topics back to their originals, when both clusters are active.
     carrier: Carrier,
     /// The topics whose consumer offsets predate this period of mirroring, so that groups may need
@@ -82,6 +84,7 @@ impl OffsetCopy {
             same_logs: SameLogs::default(),
             seen: SeenOffsets::default(),
             idle: IdleGroups::default(),
+            kept_offsets: KeptOffsets::default(),
             carrier: Carrier::new(upstream),
             inherited: BTreeMap::new(),
             started_at: Instant::now(),
@@ -210,6 +213,7 @@ impl OffsetCopy {
             self.same_logs.retain(|name| copies.contains_key(name));
             self.seen.retain(&copies);
             self.sweep(&mut records).await?;
+            Box::pin(self.kept_offsets.renew(&self.context, &self.settings)).await;
         }
 
         // An unreachable source is already reported through `source_contact`.
