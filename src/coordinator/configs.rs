@@ -35,6 +35,22 @@ impl ReadModel {
         noted
     }
 
+    /// Returns, for each topic, all configs that its last stop has left different from the source's:
+    /// its mismatches, and a `retention.ms` that stays unlimited after the undo of a deletion.
+    #[doc(hidden)]
+    pub fn config_warnings(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<ConfigMismatch>> {
+        let mut warnings = self.config_mismatches(mirror);
+        let revived = self.noted_topics(NoteKind::Revived, mirror);
+        for (topic, limit) in self.note_values(NoteKind::LimitRaised, mirror, Note::suspended_limit)
+        {
+            let record = self.topic(mirror, &topic).unwrap_or_default();
+            if revived.contains(&topic) && limit.topic.may_be(record.destination_topic_id) {
+                warnings.entry(topic).or_default().push(limit.as_mismatch());
+            }
+        }
+        warnings
+    }
+
     fn mismatches_of(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Vec<ConfigMismatch> {
         match self.note(&NoteKind::ConfigMismatches.of(mirror, topic)) {
             Some(Note::ConfigMismatches(mismatches)) => mismatches,

@@ -182,7 +182,7 @@ impl MirrorService {
             ));
         }
 
-        let mut mismatches = self.states.model().config_mismatches(mirror);
+        let mut mismatches = self.states.model().config_warnings(mirror);
         let mut epochs_not_raised = self.states.model().epochs_not_raised(mirror);
         let notes = self.states.model().stop_notes(mirror).into_iter();
         let topics = notes.map(|(topic_name, note)| DescribedStop {

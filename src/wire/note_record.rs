@@ -37,7 +37,7 @@ use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind};
 use truemirror_domain::state_topic::permit::{Grantor, RepairPermit};
 use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::short_id::ShortId;
-use truemirror_domain::state_topic::size_limit::RaisedLimit;
+use truemirror_domain::state_topic::size_limit::{RaisedLimit, RaisedRetention, SuspendedLimit};
 use truemirror_domain::state_topic::values::{
     GroupKey, GroupValue, StateKey, StateRecord, StateValue,
 };
@@ -64,6 +64,8 @@ const SECOND_ID_SLOT: i32 = -2;
 const GRANTOR_SLOT: i32 = -2;
 const ORIGINAL_LIMIT_SLOT: i32 = -2;
 const RAISED_LIMIT_SLOT: i32 = -3;
+const SUSPENDED_LIMIT_SLOT: i32 = -4;
+const SUSPENDED_ID_SLOT: i32 = -5;
 /// The slot of the number in a note that has only one.
 const ONLY_SLOT: i32 = 0;
 
@@ -319,12 +321,7 @@ fn pack(note: &Note) -> Option<Numbers> {
             numbers
         }
         Note::ActiveFrom(log_starts) => with_id(&log_starts.offsets, log_starts.topic),
-        Note::LimitRaised(limit) => {
-            let mut numbers = with_id(&limit.log_ends.offsets, limit.log_ends.topic);
-            numbers.insert(ORIGINAL_LIMIT_SLOT, limit.original);
-            numbers.insert(RAISED_LIMIT_SLOT, limit.raised);
-            numbers
-        }
+        Note::LimitRaised(raised) => pack_raised_retention(raised),
         Note::Expired(ranges) => ranges
             .iter()
             .flat_map(|(index, range)| [(*index, range.start), (end_slot(*index), range.end)])
@@ -404,11 +401,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
             log_ends: log_offsets(numbers),
         }),
         NoteKind::ActiveFrom => Note::ActiveFrom(log_offsets(numbers)),
-        NoteKind::LimitRaised => Note::LimitRaised(RaisedLimit {
-            original: i64::from_be_bytes(take(ORIGINAL_LIMIT_SLOT)),
-            raised: i64::from_be_bytes(take(RAISED_LIMIT_SLOT)),
-            log_ends: log_offsets(numbers),
-        }),
+        NoteKind::LimitRaised => Note::LimitRaised(unpack_raised_retention(numbers)),
         NoteKind::Expired => {
             let ranges = numbers.range(0..).filter_map(|(index, first)| {
                 let end = numbers.get(&end_slot(*index))?;
@@ -422,6 +415,40 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         NoteKind::Replicas => Note::Replicas(i64::from_be_bytes(take(ONLY_SLOT)).try_into().ok()?),
         NoteKind::OtherStateTopic => Note::OtherStateTopic(ShortId(take(ONLY_SLOT))),
     })
+}
+
+/// Version 0.6.0 knows only the size limit. It reads a note without one as a note about another
+/// topic, and ignores it.
+fn pack_raised_retention(raised: &RaisedRetention) -> Numbers {
+    let mut numbers = Numbers::new();
+    if let Some(limit) = &raised.size {
+        numbers = with_id(&limit.log_ends.offsets, limit.log_ends.topic);
+        numbers.insert(ORIGINAL_LIMIT_SLOT, limit.original);
+        numbers.insert(RAISED_LIMIT_SLOT, limit.raised);
+    }
+    if let Some(limit) = raised.time {
+        numbers.insert(SUSPENDED_LIMIT_SLOT, limit.original_ms);
+        numbers.insert(SUSPENDED_ID_SLOT, i64::from_be_bytes(limit.topic.0));
+    }
+    numbers
+}
+
+fn unpack_raised_retention(mut numbers: Numbers) -> RaisedRetention {
+    let mut take_both = |first, second| numbers.remove(&first).zip(numbers.remove(&second));
+    let time = take_both(SUSPENDED_LIMIT_SLOT, SUSPENDED_ID_SLOT);
+    let size = take_both(ORIGINAL_LIMIT_SLOT, RAISED_LIMIT_SLOT);
+
+    RaisedRetention {
+        size: size.map(|(original, raised)| RaisedLimit {
+            original,
+            raised,
+            log_ends: log_offsets(numbers),
+        }),
+        time: time.map(|(original_ms, id)| SuspendedLimit {
+            topic: ShortId(id.to_be_bytes()),
+            original_ms,
+        }),
+    }
 }
 
 /// The slot for the end of the range whose start is in slot `partition`.
@@ -494,6 +521,11 @@ mod tests {
             raised: 12,
             log_ends: log_offsets.clone(),
         };
+        let suspended = SuspendedLimit {
+            topic: source.into(),
+            original_ms: 60,
+        };
+        let limits = |size, time| Note::LimitRaised(RaisedRetention { size, time });
 
         vec![
             (Note::Ended, 30, [].into()),
@@ -520,9 +552,19 @@ mod tests {
             ),
             (Note::ExcessBytes(9), 74, [(0, 9)].into()),
             (
-                Note::LimitRaised(raised),
+                limits(Some(raised.clone()), None),
                 75,
                 [(-3, 12), (-2, 10), (-1, 1), (2, 7)].into(),
+            ),
+            (
+                limits(None, Some(suspended)),
+                75,
+                [(-5, 1), (-4, 60)].into(),
+            ),
+            (
+                limits(Some(raised), Some(suspended)),
+                75,
+                [(-5, 1), (-4, 60), (-3, 12), (-2, 10), (-1, 1), (2, 7)].into(),
             ),
             (Note::FailoverTime(5), 87, [(0, 5)].into()),
             (Note::Replicas(3), 76, [(0, 3)].into()),

@@ -13,19 +13,26 @@ use crate::topics::desired::Values;
 /// if that is shorter.
 const READING_TIME: Duration = Duration::from_secs(3_600);
 
-/// The `retention.ms` of a topic that deletes records by their producers' timestamps.
+/// The `retention.ms` of a topic that deletes records by their timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention(pub Duration);
 
 impl Retention {
+    /// The retention of a record that is sent to the topic with an old timestamp.
     pub fn of(effective: &Values) -> Option<Self> {
+        let timestamp_type = effective.get("message.timestamp.type");
+        let keeps_timestamps = timestamp_type.is_none_or(|kind| &**kind != "LogAppendTime");
+        Self::of_log(effective).filter(|_| keeps_timestamps)
+    }
+
+    /// The retention of the records that are already in the topic.
+    pub fn of_log(effective: &Values) -> Option<Self> {
         let value = |key| effective.get(key).map(|value| &**value);
         let deletes = value("cleanup.policy")?.contains("delete");
-        let keeps_timestamps = value("message.timestamp.type") != Some("LogAppendTime");
 
         // Unlimited retention (-1) fails to parse as an unsigned number.
         let retention = Duration::from_millis(value("retention.ms")?.parse().ok()?);
-        (deletes && keeps_timestamps).then_some(Self(retention))
+        deletes.then_some(Self(retention))
     }
 
     /// `None` if a record with this timestamp is retained long enough. Otherwise the retention that

@@ -151,8 +151,10 @@ impl Draft<'_> {
     pub(super) fn activate_unmirrored(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         match self.unmirrored(mirror, topic).map(|note| note.cause) {
             None | Some(UnmirroredCause::Finished) => return,
-            Some(UnmirroredCause::Deleted) => self.set_note(mirror, topic, Note::Revived),
-            Some(UnmirroredCause::Recreated | UnmirroredCause::Deselected) => {}
+            Some(UnmirroredCause::Deleted | UnmirroredCause::Recreated) => {
+                self.set_note(mirror, topic, Note::Revived);
+            }
+            Some(UnmirroredCause::Deselected) => {}
         }
         self.remove_unmirrored(mirror, topic);
     }

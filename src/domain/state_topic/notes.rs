@@ -22,7 +22,7 @@ use super::permit::RepairPermit;
 use super::retention::Retention;
 use super::selection::SelectionNote;
 use super::short_id::ShortId;
-use super::size_limit::RaisedLimit;
+use super::size_limit::{RaisedLimit, RaisedRetention, SuspendedLimit};
 use super::stop::StopNote;
 use super::unmirrored::{KeptCopy, LeftFence, OldRecords, Unmirrored, Wipe};
 use crate::access::quotas::QuotaValue;
@@ -85,8 +85,9 @@ pub enum Note {
     /// The most bytes by which a partition of the copy was larger than its original, when both were
     /// last measured. Only a topic with a `retention.bytes` has this note.
     ExcessBytes(i64),
-    /// The last stop raised `retention.bytes` to leave room for the `ExcessBytes`.
-    LimitRaised(RaisedLimit),
+    /// A stop raised `retention.bytes` to leave room for the `ExcessBytes`, or left `retention.ms`
+    /// unlimited to protect the records of a deleted topic.
+    LimitRaised(RaisedRetention),
     /// The replication factor of a topic that a repair is about to delete and recreate.
     Replicas(i16),
     /// The id of the state topic on the other cluster, where the reverse mirror keeps its state.
@@ -128,7 +129,7 @@ pub enum Note {
     /// a rescue topic. The key has the name of the rescue topic.
     OldRecords(OldRecords),
     /// The source had deleted the topic, and a failover has made the remaining copy active. So it
-    /// is expected that the old cluster does not have the topic.
+    /// is expected that the old cluster does not have the topic, or has a new one of that name.
     Revived,
     /// Mirroring of the topic has resumed after `truemirror finish`. The note is removed when the
     /// other site has removed its `Finished` note too.
@@ -267,7 +268,14 @@ impl Note {
 
     pub const fn raised_limit(&self) -> Option<&RaisedLimit> {
         match self {
-            Self::LimitRaised(limit) => Some(limit),
+            Self::LimitRaised(raised) => raised.size.as_ref(),
+            _ => None,
+        }
+    }
+
+    pub const fn suspended_limit(&self) -> Option<&SuspendedLimit> {
+        match self {
+            Self::LimitRaised(raised) => raised.time.as_ref(),
             _ => None,
         }
     }

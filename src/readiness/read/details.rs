@@ -12,6 +12,8 @@ use truemirror_domain::failover::forecast::Uncopied;
 use truemirror_domain::seen::{Readings, Seen};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::finished::Finished;
+use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::retention::RETENTION_MS;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::Values;
 use truemirror_domain::topics::drill::is_of_drill;
@@ -152,9 +154,11 @@ impl<'r> DetailReader<'r> {
         }
 
         let limits = BySide::from_fn(|side| {
-            finished_limits(facts, finished, side)
-                .into_keys()
+            let sizes = finished_limits(facts, finished, side, Note::raised_limit).into_keys();
+            let times = finished_limits(facts, finished, side, Note::suspended_limit).into_keys();
+            sizes
                 .map(|topic| (topic, RETENTION_BYTES))
+                .chain(times.map(|topic| (topic, RETENTION_MS)))
                 .collect()
         });
         details.configs = self.read_configs(limits).await;

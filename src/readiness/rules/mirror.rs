@@ -47,6 +47,7 @@ use super::standby_start::standby_start_findings;
 use super::topic_findings::{selected_only_there, topic_findings};
 use super::topics::TopicSurvey;
 use super::unchecked::Unchecked;
+use super::undo::suspended_limit_findings;
 use super::unfenced::unfenced_findings;
 use super::written_copies::{written_on_active_cluster, written_on_destination};
 use crate::depth::Depth;
@@ -259,6 +260,7 @@ fn add_topic_findings(
     findings.extend(action_findings(facts, unchecked));
     findings.extend(late_start_finding(facts, moving, unchecked));
     findings.extend(size_limit_findings(facts, unchecked));
+    findings.extend(suspended_limit_findings(facts, unchecked));
     findings.extend(config_mismatch_findings(facts));
     findings.extend(durability_findings(facts, moving, unchecked));
     findings.extend(standby_start);

@@ -59,6 +59,7 @@ pub(crate) mod topic_findings;
 pub(crate) mod topics;
 pub(crate) mod unchecked;
 pub(crate) mod unconfirmed;
+pub(crate) mod undo;
 pub(crate) mod unfenced;
 pub(crate) mod wanted;
 pub(crate) mod words;

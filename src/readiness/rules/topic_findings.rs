@@ -2,6 +2,7 @@
 //! because they have failed, are paused or were deleted on one cluster. `topics` has grouped them
 //! by cause, and each cause becomes one finding.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_coordinator::TopicSelector;
@@ -18,6 +19,7 @@ use super::failures::{failure_finding, preparation_finding, repair_finding};
 use super::processes::await_mirroring;
 use super::recreated::replacement_finding;
 use super::topics::{AffectedTopics, TopicSurvey};
+use super::undo::{revived_on, unfinished_undo_finding};
 use super::words::{TOPICS_IN_COMMAND, for_command, in_command, in_words, topic_command};
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
@@ -28,8 +30,19 @@ pub(crate) fn topic_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> V
     let mut findings = Vec::new();
     for affected in survey.problems.values() {
         let AffectedTopics { first, topics } = affected;
-        let finding = topic_finding(facts, first, topics).about(topics);
-        findings.push(with_deny_acls(facts, finding, &first.reason, topics));
+        let mut by_undo: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for topic in topics {
+            let is_undecided = first.cause == UnreadyCause::NoActiveCluster;
+            let side = is_undecided.then(|| revived_on(facts, topic)).flatten();
+            by_undo.entry(side).or_default().push(Arc::clone(topic));
+        }
+
+        for (side, topics) in &by_undo {
+            let finding = side
+                .and_then(|side| unfinished_undo_finding(facts, side, topics))
+                .unwrap_or_else(|| topic_finding(facts, first, topics).about(topics));
+            findings.push(with_deny_acls(facts, finding, &first.reason, topics));
+        }
     }
 
     findings.extend(survey.hidden.findings.iter().cloned());

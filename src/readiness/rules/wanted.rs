@@ -8,6 +8,7 @@ use std::sync::Arc;
 use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::retention::RETENTION_MS;
 use truemirror_domain::topics::size_limit::RETENTION_BYTES;
 use truemirror_inventory::TopicConfig;
 
@@ -25,6 +26,7 @@ use super::standby_start::{missing_first_offsets, standby_start_findings};
 use super::topic_findings::deletion_candidates;
 use super::topics::TopicSurvey;
 use super::unchecked::Unchecked;
+use super::undo::suspended_limits;
 use super::words::TOPICS_IN_COMMAND;
 use super::written_copies::copies_on_active_cluster;
 use crate::depth::Depth;
@@ -130,6 +132,11 @@ pub(crate) fn wanted_configs(
         raised_limits(facts, side)
             .into_keys()
             .map(|topic| (topic, RETENTION_BYTES)),
+    );
+    configs.extend(
+        suspended_limits(facts, side)
+            .into_keys()
+            .map(|topic| (topic, RETENTION_MS)),
     );
     configs
 }

@@ -50,6 +50,7 @@ mod steps;
 mod table;
 #[cfg(test)]
 mod tests;
+mod time_limit;
 mod topic;
 mod transactions;
 mod truncate;

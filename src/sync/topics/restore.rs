@@ -22,6 +22,7 @@ use super::hand_over;
 use super::role_changes::await_log_starts;
 use super::size_limit::raise_retention_bytes;
 use super::step_error::{StepError, refused_configs};
+use super::time_limit::suspend_retention_ms;
 use crate::configs::final_changes::{FinalChanges, Mismatches, Restorations};
 use crate::jobs::polls::PAUSES;
 use crate::jobs::source_topics::is_same;
@@ -169,6 +170,7 @@ async fn plan_changes(
     // the raised value, which must not be raised again.
     let unmeasured = topics_with(|record| !record.last_round_made);
     Box::pin(raise_retention_bytes(context, unmeasured, &mut plans)).await?;
+    Box::pin(suspend_retention_ms(context, &mut plans)).await?;
     Ok(plans)
 }
 

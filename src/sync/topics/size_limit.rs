@@ -15,7 +15,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::size_limit::RaisedLimit;
+use truemirror_domain::state_topic::size_limit::{RaisedLimit, RaisedRetention};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::topics::restoration::Restoration;
@@ -187,6 +187,13 @@ pub(super) async fn raise_retention_bytes(
              retention.bytes; truemirror status shows when the limit can be restored"
         );
         plan.set(RETENTION_BYTES, raised.raised);
+
+        let key = NoteKind::LimitRaised.of(&context.mirror, name);
+        let earlier = context.states.model().note(&key);
+        let raised = RaisedRetention {
+            size: Some(raised),
+            time: earlier.as_ref().and_then(Note::suspended_limit).copied(),
+        };
         notes.push((Arc::clone(name), Note::LimitRaised(raised)));
     }
 

@@ -5,7 +5,7 @@
 //! The order matters. A process without its internal state topic would start mirroring again, so
 //! the processes are stopped first, and the ACLs that they need are removed last.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_coordinator::ReadModel;
@@ -16,6 +16,8 @@ use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::retention::RETENTION_MS;
+use truemirror_domain::state_topic::size_limit::SuspendedLimit;
 use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_domain::topics::read_only::is_probe;
 use truemirror_domain::topics::rescue::JOURNAL_TOPIC;
@@ -26,7 +28,6 @@ use truemirror_kafka::cluster::tools::quoted;
 
 use super::rescued::needed_records;
 use crate::facts::mirror::MirrorFacts;
-use crate::rules::size_limits::RaisedLimits;
 use crate::rules::words::in_words;
 
 #[derive(Default)]
@@ -181,16 +182,16 @@ fn add_rescue_topics(
     }
 }
 
-/// Returns the `retention.bytes` limits that a switch or failover at either site has raised, for
-/// the topics that stay on this cluster.
-pub(crate) fn finished_limits(
+/// Returns the retention limits of one kind that a switch or failover at either site has raised,
+/// for the topics that stay on this cluster.
+pub(crate) fn finished_limits<L: Clone>(
     facts: &MirrorFacts<'_>,
     finished: &Finished,
     side: Side,
-) -> RaisedLimits {
-    let raised_by = |states: &ReadModel, mirror| {
-        states.note_values(NoteKind::LimitRaised, mirror, Note::raised_limit)
-    };
+    kind: fn(&Note) -> Option<&L>,
+) -> BTreeMap<Arc<str>, L> {
+    let raised_by =
+        |states: &ReadModel, mirror| states.note_values(NoteKind::LimitRaised, mirror, kind);
     let mut limits = raised_by(facts.states, facts.mirror);
     if let Some((pairing, states)) = facts.pairing.zip(facts.pair_states) {
         limits.extend(raised_by(states, &pairing.names.pair));
@@ -203,13 +204,13 @@ pub(crate) fn finished_limits(
     limits
 }
 
-/// Adds a reminder to lower each raised `retention.bytes`. It is only a comment in the script:
+/// Adds a reminder to lower each raised retention limit. It is only a comment in the script:
 /// truemirror no longer monitors the topic, so only its administrator can tell when lowering is
 /// safe. A limit that could not be read may still be raised, so it gets the reminder too.
 fn add_raised_limits(facts: &MirrorFacts<'_>, script: &mut Script, finished: &Finished) {
     for side in Side::BOTH {
         let active = facts.cluster(side);
-        for (topic, limit) in finished_limits(facts, finished, side) {
+        for (topic, limit) in finished_limits(facts, finished, side, Note::raised_limit) {
             let is_changed = facts
                 .config(side, &topic, RETENTION_BYTES)
                 .is_ok_and(|value| value != limit.raised);
@@ -220,6 +221,21 @@ fn add_raised_limits(facts: &MirrorFacts<'_>, script: &mut Script, finished: &Fi
                      {} --add-config {RETENTION_BYTES}={}",
                     active.tools.topic_configs("--alter", &topic),
                     limit.original
+                ));
+            }
+        }
+
+        for (topic, limit) in finished_limits(facts, finished, side, Note::suspended_limit) {
+            let is_changed = facts
+                .config(side, &topic, RETENTION_MS)
+                .is_ok_and(|value| value != SuspendedLimit::UNLIMITED);
+            if !is_changed {
+                script.comment(&format!(
+                    "Once the restored records of {topic} are consumed, restore its original \
+                     retention:\n\
+                     {} --add-config {RETENTION_MS}={}",
+                    active.tools.topic_configs("--alter", &topic),
+                    limit.original_ms
                 ));
             }
         }

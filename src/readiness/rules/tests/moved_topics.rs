@@ -9,7 +9,7 @@ use truemirror_domain::side::Side::{Destination, Source};
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::Note;
-use truemirror_domain::state_topic::size_limit::RaisedLimit;
+use truemirror_domain::state_topic::size_limit::{RaisedLimit, RaisedRetention};
 use truemirror_domain::state_topic::stop::{Ending, StopNote, StopResult, StoppedPartition};
 use truemirror_domain::topics::size_limit::RETENTION_BYTES;
 
@@ -27,11 +27,12 @@ fn mismatch(deletes_more: bool) -> Note {
 
 fn raise_limit(scene: &mut Scene, in_force: Result<i64, Unread>) {
     let log_ends = LogOffsets::new(IDS.destination, [(0, 100)].into());
-    scene.note(Note::LimitRaised(RaisedLimit {
+    let size = Some(RaisedLimit {
         original: 1,
         raised: 2,
         log_ends,
-    }));
+    });
+    scene.note(Note::LimitRaised(RaisedRetention { size, time: None }));
     scene.details.configs.destination = reading(("orders".into(), RETENTION_BYTES), in_force);
 }
 
