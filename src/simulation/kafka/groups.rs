@@ -43,6 +43,8 @@ pub(crate) struct Commit {
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     pub(crate) offsets: BTreeMap<TopicPartition, Commit>,
+    /// When an OffsetCommit request last wrote each offset. Kafka expires offsets by this time.
+    pub(crate) committed_at: BTreeMap<TopicPartition, Instant>,
     /// Partitions with an offset commit in an open transaction.
     pub(crate) unstable: BTreeSet<TopicPartition>,
     /// The group is of the type `streams` (KIP-1071).
@@ -426,6 +428,7 @@ impl State {
                         metadata: sent.committed_metadata.unwrap_or_default().to_string(),
                         leader_epoch: sent.committed_leader_epoch,
                     };
+                    group.committed_at.insert(partition.clone(), Instant::now());
                     group.offsets.insert(partition, commit);
                 }
 

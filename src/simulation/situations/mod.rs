@@ -27,6 +27,7 @@ mod stage;
 mod table;
 mod topic_identity;
 mod true_verdicts;
+mod undo;
 mod unmirrored;
 mod wipes;
 

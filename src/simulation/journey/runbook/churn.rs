@@ -1,9 +1,11 @@
 //! A simulated scenario in which teams keep creating, deleting and recreating topics, while the
-//! operator excludes topics, sites go down, and the applications move between the clusters.
+//! operator excludes topics, sites go down, and the applications move between the clusters. Some
+//! topics are deleted by mistake, and the operator undoes that.
 //!
 //! The invariant: a record that has reached the standby cluster stays in some topic until the time
-//! in the `keep_deleted` setting has passed since its topic was deleted. Unless the applications
-//! move, the two mirrors (one in each direction) need no operator.
+//! in the `keep_deleted` setting has passed since its topic was deleted. If the topic has a sign of
+//! an accident, its records stay however long the operator takes. Unless the applications move, the
+//! two mirrors (one in each direction) need no operator for any other topic.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -17,11 +19,12 @@ use super::{Operator, POLL_PAUSE, restart};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::applications::{Numbers, numbers};
 use crate::journey::deployment::Outcome;
-use crate::journey::statements::{WAITING_STOP, has_stopped};
+use crate::journey::statements::{self, WAITING_STOP, has_stopped};
 use crate::journey::world::{Events, World};
-use crate::kafka::{APPLICATIONS, Configs, Kafka};
+use crate::kafka::{APPLICATIONS, Commit, Configs, Kafka};
 
 const KEEP_DELETED: Duration = Duration::from_secs(40);
+const WEEK_MS: &str = "604800000";
 
 /// Nobody deletes this topic.
 const PERMANENT: &str = "t0";
@@ -29,6 +32,82 @@ const TEMPORARY: [&str; 3] = ["t1", "t2", "t3"];
 
 const ALL_TOPICS: &str = "t.*";
 const WITHOUT_T3: &str = "t[012].*";
+
+/// What suggests that a deleted topic is still needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sign {
+    Compacted,
+    NoRetentionLimit,
+    UnreadRecords,
+    Subscriber,
+}
+
+/// A topic that a team deletes by mistake. Its consumer group has the same name.
+#[derive(Debug)]
+struct Accident {
+    topic: String,
+    sign: Sign,
+    /// Its producer creates it again.
+    is_recreated: bool,
+}
+
+impl Accident {
+    fn random(number: usize) -> Self {
+        let sign = one_of(&[
+            Sign::Compacted,
+            Sign::NoRetentionLimit,
+            Sign::UnreadRecords,
+            Sign::Subscriber,
+        ]);
+        Self {
+            topic: format!("t0-ledger-{number}"),
+            sign,
+            // A subscriber is a sign only while the name is absent.
+            is_recreated: sign != Sign::Subscriber && chance(40),
+        }
+    }
+
+    fn configs(&self) -> Configs {
+        match self.sign {
+            Sign::Compacted => retention("compact", WEEK_MS),
+            Sign::NoRetentionLimit => retention("delete", "-1"),
+            Sign::UnreadRecords | Sign::Subscriber => retention("delete", WEEK_MS),
+        }
+    }
+
+    fn partition(&self) -> TopicPartition {
+        TopicPartition::new(self.topic.as_str(), 0)
+    }
+
+    fn committed_offset(&self, cluster: &Kafka) -> Option<i64> {
+        let state = cluster.state();
+        let group = state.groups.get(self.topic.as_str())?;
+        Some(group.offsets.get(&self.partition())?.offset)
+    }
+
+    fn set_subscriber(&self, cluster: &Kafka, is_running: bool) {
+        let mut state = cluster.state();
+        let group = state.group(&self.topic);
+        group.has_consumers = is_running;
+        group.subscription = vec![self.topic.as_str().into()];
+    }
+}
+
+/// The contents of a topic that an undo must bring back.
+#[derive(Debug, PartialEq, Eq)]
+struct Contents {
+    records: Option<Numbers>,
+    committed_offset: Option<i64>,
+}
+
+impl Contents {
+    fn of(accident: &Accident, cluster: &Kafka) -> Self {
+        Self {
+            records: records_of(cluster, &accident.topic),
+            committed_offset: accident.committed_offset(cluster),
+        }
+    }
+}
 
 /// The state of one run of the scenario.
 struct Week<'w> {
@@ -79,6 +158,14 @@ pub(in crate::journey) async fn pass_week(world: &World) {
     }
 }
 
+fn retention(policy: &str, retention_ms: &str) -> Configs {
+    Configs::from([
+        ("cleanup.policy".into(), policy.into()),
+        ("retention.ms".into(), retention_ms.into()),
+        ("retention.bytes".into(), "-1".into()),
+    ])
+}
+
 fn records_of(cluster: &Kafka, topic: &str) -> Option<Numbers> {
     let state = cluster.state();
     let partitions = state.topics.get(topic)?.partitions.iter();
@@ -96,7 +183,7 @@ impl Week<'_> {
 
     fn create(&self, topic: &str) {
         info!(side = self.active.get(), topic, "a team creates a topic");
-        let configs = Configs::from([("retention.ms".into(), "604800000".into())]);
+        let configs = retention("delete", WEEK_MS);
         self.active_cluster()
             .change(|state| state.create_topic(topic, 1 + below(2), configs));
     }
@@ -121,11 +208,13 @@ impl Week<'_> {
 
     fn delete(&self, topic: &str) {
         info!(side = self.active.get(), topic, "a team deletes a topic");
-        let records = records_of(self.active_cluster(), topic).unwrap_or_default();
-        self.expiries
-            .borrow_mut()
-            .push((Instant::now() + KEEP_DELETED, records));
+        self.allow_expiry(records_of(self.active_cluster(), topic));
         self.world.delete_topic(self.active_cluster(), topic);
+    }
+
+    fn allow_expiry(&self, records: Option<Numbers>) {
+        let expiry = (Instant::now() + KEEP_DELETED, records.unwrap_or_default());
+        self.expiries.borrow_mut().push(expiry);
     }
 
     async fn change_topics(&self) {
@@ -167,8 +256,12 @@ impl Week<'_> {
     }
 
     async fn operate(&self, has_moves: bool) {
-        for _ in 0..6 {
+        for number in 0..6 {
             sleep(millis_below(20_000)).await;
+            if chance(20) {
+                Box::pin(self.delete_by_mistake(&Accident::random(number))).await;
+            }
+
             match below(if has_moves { 6 } else { 3 }) {
                 0 => self.select(one_of(&[ALL_TOPICS, WITHOUT_T3])).await,
                 1 | 2 => self.outage(below(2)).await,
@@ -190,6 +283,145 @@ impl Week<'_> {
                 .await;
         }
         self.switch().await;
+    }
+
+    /// Deletes a topic with a sign of an accident, and undoes that, often long after
+    /// `keep_deleted`. Its records get no time from which they may disappear, so `watch_records`
+    /// fails if they do.
+    async fn delete_by_mistake(&self, accident: &Accident) {
+        let topic = accident.topic.as_str();
+        let contents = self.create_needed_topic(accident).await;
+
+        info!(?accident, "a team deletes a topic by mistake");
+        self.world.delete_topic(self.active_cluster(), topic);
+        if accident.is_recreated {
+            self.create(topic);
+            self.write(topic);
+        }
+
+        if chance(25) {
+            self.outage(below(2)).await;
+        }
+        sleep(KEEP_DELETED * one_of(&[0, 4, 4])).await;
+        self.operator
+            .repeat_until_ok(async || self.status_reports_deletion(topic).await)
+            .await;
+
+        if accident.sign == Sign::Subscriber {
+            // The only sign ends with the first step of the undo.
+            accident.set_subscriber(self.active_cluster(), false);
+            self.allow_expiry(contents.records.clone());
+        }
+        if self.undo(accident).await {
+            let restored = Contents::of(accident, self.active_cluster());
+            assert_eq!(restored, contents, "the undo of {accident:?} is incomplete");
+        }
+    }
+
+    /// Returns the contents of the new topic once the standby has them.
+    async fn create_needed_topic(&self, accident: &Accident) -> Contents {
+        let topic = accident.topic.as_str();
+        let cluster = self.active_cluster();
+        cluster.change(|state| state.create_topic(topic, 1, accident.configs()));
+        for _ in 0..3 {
+            self.write(topic);
+        }
+
+        if accident.sign == Sign::UnreadRecords {
+            let commit = Commit {
+                offset: 1,
+                ..Commit::default()
+            };
+            cluster.state().group(topic).offsets = [(accident.partition(), commit)].into();
+        }
+        if accident.sign == Sign::Subscriber {
+            accident.set_subscriber(cluster, true);
+        }
+
+        let contents = Contents::of(accident, cluster);
+        let standby = &self.world.clusters[1 - self.active.get()];
+        self.operator
+            .repeat_until_ok(async || {
+                let copy = Contents::of(accident, standby);
+                let is_mirrored = copy == contents;
+                is_mirrored
+                    .then_some(())
+                    .ok_or_else(|| format!("{topic} has {contents:?}, and its copy has {copy:?}"))
+            })
+            .await;
+        contents
+    }
+
+    async fn status_reports_deletion(&self, topic: &str) -> Result<(), String> {
+        let running = self.world.mirrors[self.active.get()]
+            .borrow()
+            .command("status --json");
+        let outcome = running.await;
+
+        let verdicts = statements::verdicts(&outcome).unwrap_or_default();
+        let mut findings = verdicts.iter().flat_map(statements::findings);
+        let is_reported = findings.any(|finding| {
+            let mut topics = finding["topics"].as_array().unwrap().iter();
+            let offers_undo = statements::text_of(finding).contains("truemirror failover");
+            let is_of_kept_copy = finding["code"] == "no-longer-mirrored"
+                || finding["code"] == "source-topic-recreated";
+            is_of_kept_copy && offers_undo && topics.any(|name| name == topic)
+        });
+        is_reported
+            .then_some(())
+            .ok_or_else(|| format!("status offers no undo for {topic}: {outcome:?}"))
+    }
+
+    /// Runs the commands of the guide. False if the copy has expired before the first of them.
+    async fn undo(&self, accident: &Accident) -> bool {
+        let topic = accident.topic.as_str();
+        let active = self.active.get();
+        let words = |verb: &str| format!("{verb} --yes --timeout 20s --topics {topic}");
+
+        let has_copy = self
+            .operator
+            .repeat_until_ok(async || {
+                let running = self.world.mirrors[active]
+                    .borrow()
+                    .command(&words("failover"));
+                let outcome = running.await;
+                let has_copy = records_of(&self.world.clusters[1 - active], topic).is_some();
+                if has_copy && !outcome.is_done() {
+                    return Err(format!("the undo of {accident:?} fails: {outcome:?}"));
+                }
+                Ok(has_copy)
+            })
+            .await;
+        if !has_copy {
+            return false;
+        }
+
+        let reverse = &self.world.mirrors[1 - active];
+        if accident.is_recreated {
+            self.operator
+                .repeat_command(reverse, &words("start"), Outcome::is_done)
+                .await;
+        }
+        self.operator
+            .repeat_until_ok(async || {
+                let running = reverse.borrow().command(&words("switch"));
+                let outcome = running.await;
+                if outcome.is_done() {
+                    return Ok(());
+                }
+
+                // The new topic can have more partitions than the old one.
+                let remedy = format!("--alter --topic {topic} --partitions 2");
+                if outcome.errors.contains(&remedy) {
+                    self.world.clusters[1 - active]
+                        .change(|state| state.add_partitions_up_to(topic, 2));
+                }
+                Err(format!(
+                    "the switch back of {accident:?} fails: {outcome:?}"
+                ))
+            })
+            .await;
+        true
     }
 
     /// Checks that each topic of cluster 0, the active one, has an identical copy on cluster 1.
