@@ -30,20 +30,43 @@ mod long {
         terminal
             .repeat(&page.step("status"), READY, "expires at")
             .await;
-        terminal.run(&page.step("failover")).await;
-        terminal
-            .wait_for("truemirror switch --to east --topics canary --dry-run")
-            .await;
-        terminal.run(&page.step("switch")).await;
-        terminal
-            .wait_for("truemirror status | grep 'are in sync'")
-            .await;
-        arrives(&east.kafka, &west.kafka, &[CANARY]).await;
-        assert_eq!(offset(&east.kafka, "monitor", CANARY, 0).await, Some(end));
+
+        let [failover, start, switch] = ["failover", "start", "switch"].map(|verb| page.step(verb));
+        for (is_recreated, committed) in [(false, end), (true, 1)] {
+            if is_recreated {
+                commit(&east.kafka, "monitor", &[(CANARY, 0, committed)], "").await;
+                wait_offset(&west.kafka, "monitor", CANARY, committed).await;
+
+                // A consumer that creates topics automatically leaves an empty one.
+                east.kafka.delete_topic(CANARY).await;
+                east.kafka.create_topic(CANARY, 1, 1, &[]).await;
+                terminal
+                    .wait_for("(truemirror status || true) | grep 'not replaced automatically'")
+                    .await;
+            }
+
+            terminal.run(&failover).await;
+            if is_recreated {
+                terminal
+                    .wait_for("(truemirror status || true) | grep 'to complete the undo'")
+                    .await;
+                terminal.run(&start).await;
+            }
+            terminal
+                .wait_for("truemirror switch --to east --topics canary --dry-run")
+                .await;
+            terminal.run(&switch).await;
+            terminal
+                .wait_for("truemirror status | grep 'are in sync'")
+                .await;
+            arrives(&east.kafka, &west.kafka, &[CANARY]).await;
+            assert_eq!(
+                offset(&east.kafka, "monitor", CANARY, 0).await,
+                Some(committed)
+            );
+        }
 
         // The group has not consumed all records, so this looks like an accident.
-        commit(&east.kafka, "monitor", &[(CANARY, 0, 1)], "").await;
-        wait_offset(&west.kafka, "monitor", CANARY, 1).await;
         east.kafka.delete_topic(CANARY).await;
         east.kafka.create_topic(CANARY, 2, 1, &[]).await;
         produce(&east.kafka, CANARY, 0, &records(2, 2)).await;
