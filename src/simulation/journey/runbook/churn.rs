@@ -416,6 +416,11 @@ impl Week<'_> {
                     self.world.clusters[1 - active]
                         .change(|state| state.add_partitions_up_to(topic, 2));
                 }
+                // `start` has then shown no records, so their removal needs its own approval.
+                if accident.is_recreated && outcome.errors.contains("approve the repair") {
+                    let running = reverse.borrow().command(&words("recover"));
+                    running.await;
+                }
                 Err(format!(
                     "the switch back of {accident:?} fails: {outcome:?}"
                 ))
