@@ -38,6 +38,7 @@ use crate::probes::Probes;
 use crate::role_log::log_roles;
 use crate::service::mirror_service;
 use crate::state_watch::StateWatch;
+use crate::state_watermarks::watch_state_watermarks;
 use crate::verdict_watch::watch_verdicts;
 use crate::view::View;
 
@@ -240,15 +241,17 @@ impl<'a> Startup<'a> {
         Ok((handle, cluster))
     }
 
-    /// Starts the state topic monitor, the connectivity probes, the periodic readiness checks and
+    /// Starts the state topic monitors, the connectivity probes, the periodic readiness checks and
     /// the logging of role changes. The returned channel holds the reason why the state topic is
     /// not writable, if any.
     fn start_watches(&mut self, view: &View, cluster: Cluster) -> watch::Receiver<Option<String>> {
         let destination = &self.config.destination;
         let (shown, state_error) = watch::channel(None);
+        let topic: Arc<str> = self.config.state.topic.as_str().into();
+        let watermarks = watch_state_watermarks(view.clone(), cluster.clone(), Arc::clone(&topic));
         let state_watch = StateWatch {
             cluster,
-            topic: self.config.state.topic.as_str().into(),
+            topic,
             request_timeout: destination.connection.request_timeout,
             states: view.states.clone(),
             metrics: self.metrics.clone(),
@@ -265,6 +268,7 @@ impl<'a> Startup<'a> {
         let verdicts = watch_verdicts(view.clone(), self.metrics.clone());
         for endless in [
             state_watch.run().boxed(),
+            watermarks.boxed(),
             probes.run().boxed(),
             verdicts.boxed(),
             log_roles(view.clone()).boxed(),

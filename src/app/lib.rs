@@ -15,6 +15,7 @@ mod role_log;
 mod service;
 mod signals;
 mod state_watch;
+mod state_watermarks;
 mod systemd;
 mod verdict_watch;
 mod verdicts;

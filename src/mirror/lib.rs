@@ -58,7 +58,7 @@ use truemirror_domain::append::{AppendMachine, Effect, EndRead, PRODUCER_EXPIRAT
 use truemirror_domain::partition::{Event, State};
 use truemirror_domain::side::Side;
 
-use self::append::{Appenders, Markers, OverlappedMarkers, Reads};
+use self::append::{Appenders, Markers, OverlappedMarkers, Reads, StuckWatermarks};
 use self::bulk::BulkFills;
 use self::changes::Changes;
 use self::compare::{Aligner, Verifier};
@@ -108,6 +108,7 @@ struct Mirror {
     markers: Markers,
     overlapped_markers: OverlappedMarkers,
     reads: Reads,
+    stuck_watermarks: StuckWatermarks,
     state_reader: StateReader,
     state_writer: StateWriter,
     aligner: Aligner,
@@ -154,6 +155,7 @@ impl Mirror {
             markers: Markers::default(),
             overlapped_markers: OverlappedMarkers::default(),
             reads: Reads::default(),
+            stuck_watermarks: StuckWatermarks::new(&cx),
             state_reader: StateReader::default(),
             state_writer: StateWriter::default(),
             aligner: Aligner::default(),
@@ -544,6 +546,7 @@ impl Mirror {
                     self.report(Instant::now());
                 }
             }
+            Response::WatermarksChecked(watch) => self.stuck_watermarks.checked(watch, partitions),
             Response::Filled(lane, responses) => self
                 .markers
                 .filled(lane, responses, partitions, cx, effects),
@@ -833,6 +836,8 @@ impl Mirror {
         self.appenders.wake_waiting();
 
         self.reads.read_watermarks(partitions, keys, cx, effects);
+        self.stuck_watermarks
+            .check(partitions, keys, now, cx, effects);
         retention::trim(partitions, keys, cx, effects);
 
         self.open_transactions

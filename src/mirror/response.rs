@@ -26,6 +26,7 @@ use truemirror_kafka::records::fetcher::{FetchError, FetchOutcome, Fetcher};
 use truemirror_kafka::records::reader::ReadError;
 use truemirror_kafka::records::replica::ReplicaError;
 use truemirror_takeover::TakeoverError;
+use truemirror_takeover::stuck_watermarks::WatermarkWatch;
 use truemirror_verify::PartitionReport;
 use truemirror_verify::alignment::Alignment;
 use truemirror_wire::batch::RawBatch;
@@ -70,6 +71,7 @@ pub(crate) enum Response {
         watermarks: Vec<(Tag, i64)>,
         took: Duration,
     },
+    WatermarksChecked(Box<WatermarkWatch>),
     /// The responses to control batches that fill offsets without records.
     Filled(MarkerLane, Vec<(Tag, FillResponse)>),
     FillersDecided(DecidedFillers),

@@ -2,6 +2,8 @@
 //! removes them from their original log. Each record is written exactly once, even across crashes:
 //! a header of the last saved record has its original offset, which tells where to continue.
 
+use std::pin::pin;
+use std::slice::from_ref;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -12,6 +14,7 @@ use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
 use truemirror_kafka::records::isolation::IsolationLevel::ReadUncommitted;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
+use truemirror_takeover::stuck_watermarks::{CHECK_PAUSE, WatermarkWatch};
 use truemirror_wire::records::Record;
 
 use super::headers::{original, with_old_position};
@@ -31,6 +34,7 @@ pub(super) struct Writer {
     partition: TopicPartition,
     topic_id: TopicId,
     appender: LogAppender,
+    watermarks: WatermarkWatch,
     wall_clock_ms: fn() -> i64,
     /// The end of the rescue partition.
     end_offset: i64,
@@ -58,6 +62,7 @@ impl Writer {
                 parts.request_timeout,
                 parts.wall_clock_ms,
             ),
+            watermarks: WatermarkWatch::new(cluster.clone()),
             cluster: cluster.clone(),
             partition,
             topic_id,
@@ -153,7 +158,7 @@ impl Writer {
     /// Makes the appender ready to write, and learns up to which offset the original log is saved.
     async fn settle(&mut self) -> Result<(), RescueError> {
         loop {
-            match self.appender.settle().await {
+            match self.settle_appender().await {
                 // The appender asks for a comparison with the source's log, as it does for a
                 // mirrored partition. A rescue partition has no source, so just read its last
                 // record, which tells how much has been saved.
@@ -165,6 +170,17 @@ impl Writer {
                 Standing::Ready { cursor } => self.read_last(cursor).await?,
                 Standing::Failed(source) => return Err(self.refused(source)),
             }
+        }
+    }
+
+    /// The appender waits for the high watermark, so this moves it if it is stuck.
+    async fn settle_appender(&mut self) -> Standing {
+        let mut settling = pin!(self.appender.settle());
+        loop {
+            if let Ok(standing) = timeout(CHECK_PAUSE, &mut settling).await {
+                return standing;
+            }
+            self.watermarks.check(from_ref(&self.partition)).await;
         }
     }
 

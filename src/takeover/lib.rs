@@ -23,6 +23,7 @@ pub mod probes;
 mod replicas;
 mod serve;
 mod strays;
+pub mod stuck_watermarks;
 mod taken_partition;
 mod uploads;
 

@@ -16,6 +16,7 @@ mod other_producers;
 mod overlap;
 mod produce;
 mod reads;
+mod stuck_watermarks;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -37,6 +38,7 @@ pub(super) use self::markers::Markers;
 pub(super) use self::overlap::OverlappedMarkers;
 use self::produce::{Jobs, PendingRequests, REQUEST_BYTES};
 pub(super) use self::reads::{Reads, log_end_read, read_producer_expiration};
+pub(super) use self::stuck_watermarks::StuckWatermarks;
 use super::bulk;
 use super::context::Context;
 use super::effects::{Effects, PartitionAction};

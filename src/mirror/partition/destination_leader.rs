@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use truemirror_config::Acks;
 use truemirror_domain::types::{BrokerId, LeaderEpoch};
+use truemirror_takeover::stuck_watermarks::StuckWatermark;
 
 use crate::keys::LaneKey;
 
@@ -27,6 +28,7 @@ pub(crate) struct DestinationLeader {
     listed_at: Option<BrokerId>,
     /// The broker's error message for the last rejected batch.
     refusal: Option<Arc<str>>,
+    stuck_watermark: Option<Box<StuckWatermark>>,
 }
 
 impl DestinationLeader {
@@ -51,6 +53,14 @@ impl DestinationLeader {
             Acks::All => u16::try_from(partition % LANES_ACKS_ALL).unwrap_or(0),
         };
         self.broker().map(|broker| LaneKey { broker, number })
+    }
+
+    pub(crate) fn stuck_watermark(&self) -> Option<&StuckWatermark> {
+        self.stuck_watermark.as_deref()
+    }
+
+    pub(crate) fn set_stuck_watermark(&mut self, cause: Option<StuckWatermark>) {
+        self.stuck_watermark = cause.map(Box::new);
     }
 
     pub(crate) fn lane_losses(&self) -> u64 {

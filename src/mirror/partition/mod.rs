@@ -495,6 +495,12 @@ impl Partition {
         self.logs.destination_high_watermark >= Some(self.machine.acknowledged_end())
     }
 
+    /// True if the partition knows where the destination's log ends, awaits no response from the
+    /// destination, and all of its appends are replicated.
+    pub(crate) fn is_settled_on_destination(&self) -> bool {
+        self.machine.is_positioned() && self.is_drained() && self.is_replicated()
+    }
+
     /// True if the partition is MIRRORING and knows where to append next. The destination then has
     /// all records of the source up to that offset, and must keep them.
     pub(crate) fn is_copied(&self) -> bool {

@@ -20,6 +20,7 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::PartitionStatus;
 use truemirror_domain::throughput::memory_need::memory_need;
 use truemirror_domain::topics::read_only::LIFTING;
+use truemirror_takeover::stuck_watermarks::StuckWatermark;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::reason_text;
 
@@ -66,7 +67,7 @@ pub(super) fn status(
     let acknowledged = partition.machine().acknowledged_end();
     let reason = waits_for(partition, now, cx).or_else(|| {
         let loss_or_lag_cause = loss_or_lag_cause(partition, limits, now, cx);
-        let stall_cause = partition.stands_still().then(|| stall_cause(partition, cx));
+        let stall_cause = is_stalled(partition).then(|| stall_cause(partition, cx));
         Reason::join(
             stall_cause
                 .map(Reason::without_code)
@@ -188,7 +189,7 @@ fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason
         return None;
     }
 
-    let is_blocked = partition.stands_still()
+    let is_blocked = is_stalled(partition)
         && partition.bulk().gate() != Gate::Shut
         && partition.state().copies()
         && partition.lag_records() > Some(0);
@@ -250,7 +251,7 @@ fn back_off(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) 
 /// Which cluster is the bottleneck when no setting limits the partition. Records in the queue mean
 /// that it is the destination.
 fn slow_side(partition: &Partition, now: Instant, cx: &Context) -> Option<String> {
-    if !partition.is_copied() || partition.stands_still() || partition.lag(now) <= EXPLAINED_LAG {
+    if !partition.is_copied() || is_stalled(partition) || partition.lag(now) <= EXPLAINED_LAG {
         return None;
     }
 
@@ -293,6 +294,17 @@ fn distant_source(
     Some(format!("{}; {}", need.found, need.remedy))
 }
 
+/// A stuck high watermark counts at once, so that the lag is not attributed to a slow leader.
+fn is_stalled(partition: &Partition) -> bool {
+    partition.stands_still() || stuck_watermark(partition).is_some()
+}
+
+/// The cause from the last check, unless the partition has caught up since or has no work.
+fn stuck_watermark(partition: &Partition) -> Option<&StuckWatermark> {
+    let waits = partition.state().has_work() && !partition.is_settled_on_destination();
+    partition.destination().stuck_watermark().filter(|_| waits)
+}
+
 /// The first stage of the data path at which a stalled partition is blocked.
 fn stall_cause(partition: &Partition, cx: &Context) -> String {
     let name = partition.name();
@@ -300,6 +312,9 @@ fn stall_cause(partition: &Partition, cx: &Context) -> String {
     let Some((broker, _)) = cx.parts.destination.leader(name) else {
         return "waiting for a leader on the destination".to_owned();
     };
+    if let Some(stuck) = stuck_watermark(partition) {
+        return stuck.to_string();
+    }
     if !cx.ownership.owns(name) {
         return "waiting to reach the group coordinator on the destination".to_owned();
     }
@@ -319,11 +334,7 @@ fn stall_cause(partition: &Partition, cx: &Context) -> String {
         );
     }
 
-    if !(machine.is_positioned()
-        && partition.is_drained()
-        && partition.queue().is_empty()
-        && partition.is_replicated())
-    {
+    if !partition.is_settled_on_destination() || !partition.queue().is_empty() {
         return format!("waiting for destination broker {broker} or its followers");
     }
 
