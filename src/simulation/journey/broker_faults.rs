@@ -1,6 +1,6 @@
-//! Injects leader elections and single broker outages into simulated clusters with several brokers.
-//! About half of the takeovers (in which truemirror briefly joins a cluster as a broker) are hit by
-//! such a fault. The faults never lose a record or stop the last broker.
+//! Injects leader elections, single broker outages and failed disks into simulated clusters with
+//! several brokers. About half of the takeovers (in which truemirror briefly joins a cluster as a
+//! broker) are hit by such a fault. The faults never lose a record or stop the last broker.
 
 use std::time::Duration;
 
@@ -39,6 +39,22 @@ async fn disturb(world: &World, cluster: &Kafka) {
         } else if chance(30) {
             info!(cluster = name, in_takeover, "other brokers lead");
             cluster.change(State::elect_others);
+        } else if chance(25) {
+            let broker = one_of(&cluster.state().live_brokers());
+            let replica_lag_time = millis_below(one_of(&[1_000, 30_000]));
+            info!(
+                cluster = name,
+                broker,
+                in_takeover,
+                ?replica_lag_time,
+                "a disk fails"
+            );
+            cluster.change(|state| state.fail_disk(broker, replica_lag_time));
+
+            sleep_while(is_allowed, millis_below(80_000)).await;
+
+            info!(cluster = name, broker, "the disk is replaced");
+            cluster.change(State::replace_disks);
         } else {
             let broker = one_of(&cluster.state().live_brokers());
             let downtime = millis_below(one_of(&[1_000, 10_000, 80_000]));
@@ -51,13 +67,17 @@ async fn disturb(world: &World, cluster: &Kafka) {
             );
             cluster.change(|state| state.stop_broker(broker));
 
-            let begun = Instant::now();
-            while is_allowed() && begun.elapsed() < downtime {
-                sleep(Duration::from_millis(100)).await;
-            }
+            sleep_while(is_allowed, downtime).await;
 
             info!(cluster = name, broker, "the broker is back");
             cluster.change(State::start_brokers);
         }
+    }
+}
+
+async fn sleep_while(condition: impl Fn() -> bool, limit: Duration) {
+    let begun = Instant::now();
+    while condition() && begun.elapsed() < limit {
+        sleep(Duration::from_millis(100)).await;
     }
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
+use truemirror_domain::types::TopicPartition;
 use truemirror_host::random::random;
 use truemirror_host::simulated::Listener;
 use truemirror_wire::api::fetch::FetchRequest;
@@ -15,6 +16,7 @@ use truemirror_wire::bounded::Reader;
 use truemirror_wire::frame::RequestHeader;
 use truemirror_wire::schema::Request;
 
+use super::partition::Partition;
 use super::{Kafka, State, read_frame};
 use crate::chance::{chance, millis_below};
 use crate::digest;
@@ -80,9 +82,23 @@ impl State {
         self.settle_partitions();
     }
 
+    /// Takes the replicas of a broker offline, while the broker keeps running. They hold the high
+    /// watermarks back for `replica_lag_time`, which stands for `replica.lag.time.max.ms`.
+    pub(crate) fn fail_disk(&mut self, broker: i32, replica_lag_time: Duration) {
+        let electorate = self.electorate();
+        let held_until = Instant::now() + replica_lag_time;
+        self.partitions()
+            .for_each(|partition| partition.fail_disk(broker, held_until, &electorate));
+    }
+
+    pub(crate) fn replace_disks(&mut self) {
+        self.partitions().for_each(Partition::replace_disk);
+        self.settle_partitions();
+    }
+
     fn has_unreplicated(&mut self) -> bool {
         self.partitions()
-            .any(|partition| partition.log.high_watermark() < partition.log.end())
+            .any(|partition| partition.log.has_lagging_followers())
     }
 }
 
@@ -130,13 +146,22 @@ impl Kafka {
     }
 
     /// Waits until the logs are replicated up to their present ends. Returns false after a timeout
-    /// or an election.
-    pub(super) async fn wait_until_replicated(&self, timeout_ms: i32) -> bool {
-        let ends: Vec<_> = self
-            .state()
-            .partitions()
-            .map(|partition| (partition.epoch, partition.log.end()))
-            .collect();
+    /// or an election. A high watermark that a failed disk holds back delays only the requests that
+    /// have `written` to its partition.
+    pub(super) async fn wait_until_replicated(
+        &self,
+        written: &[TopicPartition],
+        timeout_ms: i32,
+    ) -> bool {
+        let mut ends = Vec::new();
+        for (name, topic) in &self.state().topics {
+            for (index, partition) in (0..).zip(&topic.partitions) {
+                let log = &partition.log;
+                let is_awaited =
+                    !log.is_watermark_held() || written.contains(&TopicPartition::of(name, index));
+                ends.push((partition.epoch, if is_awaited { log.end() } else { 0 }));
+            }
+        }
 
         let outcome = |state: &mut State| {
             for (partition, (epoch, end)) in state.partitions().zip(&ends) {

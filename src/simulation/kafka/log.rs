@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use tokio::time::Instant;
+use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
 use truemirror_wire::batch::{Batches, RawBatch};
 use truemirror_wire::encode::{BatchOptions, encode_batch};
@@ -38,11 +40,19 @@ impl Producer {
     }
 }
 
+/// A replica has left the ISR while its broker is alive. The leader waits for it until `until`, and
+/// does not recompute the high watermark when this time comes.
+#[derive(Clone, Copy, Debug)]
+struct HeldWatermark {
+    offset: i64,
+    until: Instant,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
-    /// The high watermark. `None` if followers catch up at once, so that it equals the log end
-    /// offset.
+    /// The in-sync replicas have the offsets below this one. `None` if followers catch up at once.
     replicated_end: Option<i64>,
+    held_watermark: Option<HeldWatermark>,
     /// The batches that were removed from the start.
     removed: Vec<RawBatch>,
     batches: Vec<RawBatch>,
@@ -91,7 +101,39 @@ impl Log {
     }
 
     pub(crate) fn high_watermark(&self) -> i64 {
-        self.replicated_end.unwrap_or(self.end)
+        let replicated_end = self.replicated_end.unwrap_or(self.end);
+        self.held_watermark
+            .map_or(replicated_end, |held| held.offset.min(replicated_end))
+    }
+
+    pub(super) fn has_lagging_followers(&self) -> bool {
+        self.replicated_end.is_some_and(|end| end < self.end)
+    }
+
+    pub(super) fn hold_watermark(&mut self, offset: i64, until: Instant) {
+        self.held_watermark = Some(HeldWatermark { offset, until });
+    }
+
+    pub(super) fn is_watermark_held(&self) -> bool {
+        self.held_watermark.is_some()
+    }
+
+    /// True if a new leader answers OFFSET_NOT_AVAILABLE, because its high watermark is below the
+    /// start of its epoch.
+    pub(super) fn withholds_watermark(&self) -> bool {
+        let epoch_start = self.epochs.last().map(|(_, start)| *start);
+        self.is_watermark_held() && Some(self.high_watermark()) < epoch_start
+    }
+
+    /// Kafka's `Partition.maybeIncrementLeaderHW`, which runs at an append and at a change of the
+    /// partition.
+    pub(super) fn recompute_watermark(&mut self) {
+        self.held_watermark
+            .take_if(|held| held.until <= Instant::now());
+    }
+
+    pub(super) fn release_watermark(&mut self) {
+        self.held_watermark = None;
     }
 
     /// Raises the high watermark to the log end offset. Later appends stay above it until the next
@@ -101,6 +143,7 @@ impl Log {
     }
 
     pub(super) fn change_leader(&mut self, loses_unreplicated: bool) {
+        self.release_watermark();
         match self.replicated_end {
             Some(end) if loses_unreplicated => self.truncate(end),
             Some(_) => self.replicate(),
@@ -299,7 +342,16 @@ impl Log {
         bytes.extend_from_slice(&batch[8..12]);
         bytes.put_i32(self.last_epoch().0);
         bytes.extend_from_slice(&batch[16..]);
-        self.add(only_batch(bytes.freeze()), aborts);
+        let batch = only_batch(bytes.freeze());
+
+        // A real application appends again until its record is acknowledged, which moves the high
+        // watermark. The simulated ones take no time for that.
+        if is_of_truemirror(batch.header.producer_id) {
+            self.recompute_watermark();
+        } else {
+            self.release_watermark();
+        }
+        self.add(batch, aborts);
         base
     }
 

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use tokio::time::Instant;
 use truemirror_domain::types::LeaderEpoch;
 
 use super::log::Log;
@@ -31,8 +32,10 @@ pub(crate) struct Partition {
     pub(super) epoch: LeaderEpoch,
     /// The replicas on real brokers.
     pub(super) real: Vec<i32>,
-    pub(super) replicas: Vec<i32>,
+    pub(crate) replicas: Vec<i32>,
     pub(super) isr: Vec<i32>,
+    /// The broker whose replica is offline, although the broker itself may be alive.
+    failed_disk: Option<i32>,
     /// The replicas before and after a pending reassignment.
     pub(super) reassignment: Option<(Vec<i32>, Vec<i32>)>,
 }
@@ -47,6 +50,7 @@ impl Partition {
             real: replicas.clone(),
             isr: replicas.clone(),
             replicas,
+            failed_disk: None,
             reassignment: None,
         };
         partition.settle(electorate);
@@ -123,6 +127,30 @@ impl Partition {
         self.epoch.0 += 1;
     }
 
+    /// Takes the replica of `broker` offline, unless no other real broker could lead. The high
+    /// watermark stays where it is until something recomputes it after `held_until`.
+    pub(super) fn fail_disk(&mut self, broker: i32, held_until: Instant, electorate: &Electorate) {
+        let is_ordinary = self.has_real_leader() && self.replicas.len() == self.real.len();
+        let has_successor = self.isr.len() > 1 && self.isr.contains(&broker);
+        if !is_ordinary || !has_successor || self.failed_disk.is_some() {
+            return;
+        }
+
+        // A new leader has fetched the whole log, but has not learned that it is replicated.
+        let high_watermark = self.log.high_watermark();
+        self.failed_disk = Some(broker);
+        self.settle(&Electorate {
+            loses_unreplicated: false,
+            ..electorate.clone()
+        });
+        self.log.hold_watermark(high_watermark, held_until);
+    }
+
+    pub(super) fn replace_disk(&mut self) {
+        self.failed_disk = None;
+        self.log.release_watermark();
+    }
+
     /// Lowers the replication factor by one, as an administrator would.
     pub(crate) fn lose_follower(&mut self) {
         let follower = *self.real.iter().find(|id| **id != self.leader).unwrap();
@@ -156,13 +184,17 @@ impl Partition {
         let before = std::mem::replace(&mut self.replicas, target.clone());
         self.replicas
             .extend(before.iter().filter(|id| !target.contains(id)));
+        if self.replicas != before {
+            self.log.recompute_watermark();
+        }
         self.reassignment = Some((before, target));
     }
 
     /// Shrinks and grows the ISR, completes a reassignment, and elects a leader if the partition
     /// needs it.
     pub(super) fn settle(&mut self, electorate: &Electorate) {
-        let is_live = |id: &i32| electorate.live.contains(id);
+        let failed_disk = self.failed_disk;
+        let is_live = |id: &i32| electorate.live.contains(id) && failed_disk != Some(*id);
 
         // As in Kafka's `PartitionReassignmentReplicas`, a reassignment completes once the new
         // replicas are in sync. If it lowers the replication factor, all remaining replicas must be

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use truemirror_domain::topics::rescue::is_rescue_topic;
-use truemirror_domain::types::{BrokerId, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
+use truemirror_domain::types::{
+    BrokerId, Codec, LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition,
+};
 use truemirror_host::random::random;
 use truemirror_wire::api::delete_records::*;
 use truemirror_wire::api::fetch::*;
@@ -35,6 +37,13 @@ impl Kafka {
     pub(super) async fn produce(&self, broker: i32, request: ProduceRequest) -> ProduceResponse {
         let acks = request.acks;
         let timeout_ms = request.timeout_ms;
+        let mut written = Vec::new();
+        for topic in &request.topic_data {
+            if let Ok(name) = self.state().name_of(&topic.name, topic.topic_id) {
+                let partitions = topic.partition_data.iter();
+                written.extend(partitions.map(|data| TopicPartition::of(&name, data.index)));
+            }
+        }
         let mut response = self.write(|state| state.produce(broker, request));
 
         if acks == -1 {
@@ -44,6 +53,7 @@ impl Kafka {
                 .flat_map(|topic| &mut topic.partition_responses);
             self.confirm(
                 results.map(|result| &mut result.error_code).collect(),
+                &written,
                 timeout_ms,
             )
             .await;
@@ -56,6 +66,11 @@ impl Kafka {
         broker: i32,
         request: WriteTxnMarkersRequest,
     ) -> WriteTxnMarkersResponse {
+        let mut written = Vec::new();
+        for topic in request.markers.iter().flat_map(|marker| &marker.topics) {
+            let indexes = topic.partition_indexes.iter();
+            written.extend(indexes.map(|index| TopicPartition::of(&topic.name, *index)));
+        }
         let mut response = self.write(|state| state.write_markers(broker, request));
         let results = response
             .markers
@@ -64,6 +79,7 @@ impl Kafka {
             .flat_map(|topic| &mut topic.partitions);
         self.confirm(
             results.map(|result| &mut result.error_code).collect(),
+            &written,
             5_000,
         )
         .await;
@@ -85,9 +101,14 @@ impl Kafka {
 
     /// Waits for the followers to catch up. If they do not, the successful `results` become
     /// timeouts.
-    async fn confirm(&self, mut results: Vec<&mut ErrorCode>, timeout_ms: i32) {
+    async fn confirm(
+        &self,
+        mut results: Vec<&mut ErrorCode>,
+        written: &[TopicPartition],
+        timeout_ms: i32,
+    ) {
         results.retain(|code| code.is_none());
-        if !results.is_empty() && !self.wait_until_replicated(timeout_ms).await {
+        if !results.is_empty() && !self.wait_until_replicated(written, timeout_ms).await {
             for code in results {
                 *code = ErrorCode::REQUEST_TIMED_OUT;
             }
@@ -276,10 +297,9 @@ impl State {
         }
 
         let batch = only_batch(bytes);
-        let repeated = self
-            .led_log(broker, topic, index, LeaderEpoch::NONE)?
-            .check(&batch.header)?;
-        if let Some(earlier) = repeated {
+        let log = self.led_log(broker, topic, index, LeaderEpoch::NONE)?;
+        if let Some(earlier) = log.check(&batch.header)? {
+            log.recompute_watermark();
             return Ok((earlier.base_offset, earlier.max_timestamp));
         }
 
@@ -437,6 +457,16 @@ impl State {
                     requested.partition_index,
                     requested.current_leader_epoch,
                 );
+                let asks_for_watermark =
+                    request.replica_id == BrokerId(-1) && requested.timestamp == -1;
+                let log = log.and_then(|log| {
+                    if asks_for_watermark && log.withholds_watermark() {
+                        Err(ErrorCode::OFFSET_NOT_AVAILABLE)
+                    } else {
+                        Ok(log)
+                    }
+                });
+
                 let mut timestamp = -1;
                 let position = log.map(|log| {
                     let offset = match requested.timestamp {

@@ -238,7 +238,7 @@ impl World {
 
     /// Injects a random fault into a cluster, or brings its brokers back.
     fn disturb(&mut self, cluster: &Kafka, side: Side) {
-        match self.rng.random_range(0..6) {
+        match self.rng.random_range(0..7) {
             0 => {
                 self.note(format!("another broker leads at the {side}"));
                 cluster.elect();
@@ -263,6 +263,13 @@ impl World {
                 if is_replaced {
                     cluster.elect();
                 }
+            }
+            // The disk is never replaced, so only truemirror can move the high watermark.
+            5 if side == Side::Destination => {
+                let broker = BROKERS[self.rng.random_range(0..2)];
+                let replica_lag_time = Duration::from_millis(self.rng.random_range(0..30_000));
+                self.note(format!("the disk of broker {broker} of the {side} fails"));
+                cluster.change(|state| state.fail_disk(broker, replica_lag_time));
             }
             _ => {
                 let mut faults = self.faults();

@@ -14,6 +14,7 @@ mod commands;
 mod cut_off_process;
 mod damage;
 mod deleted_copies;
+mod failed_disk;
 mod failed_reads;
 mod failovers;
 mod kept_records;
