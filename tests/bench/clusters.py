@@ -45,7 +45,7 @@ class Cluster:
     """Brokers in KRaft mode on free ports of 127.0.0.1; the first one is also the controller."""
 
     def __init__(self, name, brokers, kafka, directory, more="", certificate=None, links=(), heap="1g", followers=None,
-                 sasl=False, jvm=KAFKA_JVM):
+                 sasl=False, jvm=KAFKA_JVM, disks=1):
         self.name, self.directory = name, directory / name
         self.followers = followers
         follower_links = followers.links if followers else []
@@ -57,12 +57,16 @@ class Cluster:
         self.takeover_port = self.ports.pop()
         controller = self.controller_port = self.ports.pop()
         cluster_id = uuid()
-        self.brokers, self.commands = [], []
+        self.brokers, self.commands, self.log_dirs = [], [], []
         for node, port in enumerate(self.ports, 1):
             data = self.directory / f"data-{node}"
             shutil.copytree(kafka / "template", data)
-            (data / "meta.properties").write_text(
-                f"version=1\ncluster.id={cluster_id}\nnode.id={node}\ndirectory.id={uuid()}\n")
+            log_dirs = [data, *(self.directory / f"data-{node}-disk-{disk}" for disk in range(2, disks + 1))]
+            self.log_dirs.append(log_dirs)
+            for log_dir in log_dirs:
+                log_dir.mkdir(exist_ok=True)
+                (log_dir / "meta.properties").write_text(
+                    f"version=1\ncluster.id={cluster_id}\nnode.id={node}\ndirectory.id={uuid()}\n")
             listeners = f"PLAINTEXT://127.0.0.1:{port}" + (f",CONTROLLER://127.0.0.1:{controller}" if node == 1 else "")
             if certificate:
                 listeners += f",TLS://127.0.0.1:{self.tls_ports[node - 1]}"
@@ -85,7 +89,7 @@ listeners={listeners}
 advertised.listeners={advertised}
 inter.broker.listener.name={"FOLLOWERS" if follower_links else "PLAINTEXT"}
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,LINK:{link_protocol},SASL:SASL_PLAINTEXT,FOLLOWERS:PLAINTEXT,TLS:SSL,CONTROLLER:PLAINTEXT
-log.dirs={data}
+log.dirs={",".join(map(str, log_dirs))}
 auto.create.topics.enable=false
 offsets.topic.replication.factor=1
 transaction.state.log.replication.factor=1

@@ -33,6 +33,10 @@ class Client:
 
     def metadata(self, topic):
         """Ports by broker, and leaders by partition."""
+        return self.metadata_with_isr(topic)[:2]
+
+    def metadata_with_isr(self, topic):
+        """Like `metadata`, and the in-sync replicas by partition."""
         topics = struct.pack(">i", 0) if topic is None else struct.pack(">i", 1) + text(topic)
         answer = self.call(3, 1, topics)
         brokers = {}
@@ -40,16 +44,14 @@ class Client:
             node, _host, port, _rack = answer.take("i"), answer.text(), answer.take("i"), answer.text()
             brokers[node] = port
         answer.take("i")
-        leaders = {}
+        leaders, isr = {}, {}
         for _ in range(answer.take("i")):
             answer.take("h"), answer.text(), answer.take("b")
             for _ in range(answer.take("i")):
                 _error, partition, leader = answer.take("h"), answer.take("i"), answer.take("i")
                 leaders[partition] = leader
-                for _ in range(2):
-                    for _ in range(answer.take("i")):
-                        answer.take("i")
-        return brokers, leaders
+                _replicas, isr[partition] = ([answer.take("i") for _ in range(answer.take("i"))] for _ in range(2))
+        return brokers, leaders, isr
 
     def create_topic(self, name, partitions, replication_factor, more=()):
         pairs = {"compression.type": "producer", "message.timestamp.type": "CreateTime", **dict(more)}.items()

@@ -72,7 +72,7 @@ def play(name: str, programs: Programs, seed: int, directory: Path) -> report.Ch
         scenario.play(programs, chapter, directory)
         return chapter
 
-    stage = Stage(programs, scenario.brokers, f"{seed} {name}", chapter, directory)
+    stage = Stage(programs, scenario.brokers, scenario.disks, f"{seed} {name}", chapter, directory)
     stage.set_up()
     scenario.play(stage)
     return chapter

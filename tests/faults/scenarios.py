@@ -79,6 +79,27 @@ def leader_death(stage: Stage) -> None:
     stage.judge("Death of a leader", SourceData.INTACT)
 
 
+def failed_disk(stage: Stage) -> None:
+    """One of the two disks of a broker on west fails, and the broker keeps running. The applications stop a few seconds later, so no new
+    record moves the high watermarks on west. The disk is still broken during the switch."""
+    # Broker 1 is also the only controller.
+    victim = stage.random.choice([2, 3])
+    progress(f"failing a disk of broker {victim} of west")
+    affected = stage.west.fail_last_disk(victim, [topic for workload in stage.workloads for topic in workload.topics])
+    for workload in stage.workloads:
+        assert set(workload.topics) & set(affected), f"the disk has no partition of {workload.prefix}"
+
+    stage.work()
+    stage.wait_for_all_applications()
+    stage.stop_applications()
+    stage.wait_for_copies()
+    stage.look("a disk of west has failed")
+
+    stage.start_applications()
+    stage.switch()
+    stage.judge("Failed disk", SourceData.INTACT)
+
+
 def cut_link(stage: Stage) -> None:
     """The link between the sites carries no data for more than 35 s, which exceeds the request timeout of both tools."""
     stage.cut_link()
@@ -285,6 +306,7 @@ def replay_input(stage: Stage) -> None:
 class Scenario(NamedTuple):
     play: Callable[[Stage], None]
     brokers: int = 1
+    disks: int = 1
 
 
 class OwnSetup(NamedTuple):
@@ -296,6 +318,7 @@ class OwnSetup(NamedTuple):
 SCENARIOS: dict[str, Scenario | OwnSetup] = {
     "kills-and-freezes": Scenario(kills_and_freezes),
     "leader-death": Scenario(leader_death, brokers=3),
+    "failed-disk": Scenario(failed_disk, brokers=3, disks=2),
     "cut-link": Scenario(cut_link),
     "unclean-election": Scenario(unclean_election, brokers=3),
     "retention": Scenario(retention),

@@ -34,14 +34,15 @@ auto.create.topics.enable=true
 
 
 class Site:
-    def __init__(self, name: str, brokers: int, kafka: Path, clients: Resident, directory: Path, keystore: Path | None = None) -> None:
+    def __init__(self, name: str, brokers: int, kafka: Path, clients: Resident, directory: Path, keystore: Path | None = None,
+                 disks: int = 1) -> None:
         """With a keystore, the brokers also have a listener with TLS and authentication."""
         self.name = name
         self.clients = clients
         self.brokers = range(1, brokers + 1)
         self.links = [Link(ROUND_TRIP_SECONDS) for _ in self.brokers]
         self.cluster = Cluster(name, brokers, kafka, directory, broker_settings(brokers) + TOPIC_DEFAULTS[name], keystore, self.links,
-                               heap="384m", sasl=True, jvm=[*jvm.OPTIONS, f"-XX:SharedArchiveFile={kafka}/broker.jsa"])
+                               heap="384m", sasl=True, jvm=[*jvm.OPTIONS, f"-XX:SharedArchiveFile={kafka}/broker.jsa"], disks=disks)
 
         self.local_servers = addresses(self.cluster.sasl_ports)
         self.remote_servers = addresses(link.port for link in self.links)
@@ -63,6 +64,19 @@ class Site:
     def leaders(self, topic: str) -> dict[int, int]:
         """The broker that leads each partition, or -1."""
         return dict(Client(self.cluster.ports[0]).metadata(topic)[1])
+
+    def fail_last_disk(self, broker: int, topics: list[str]) -> list[str]:
+        """Puts a file in place of a log directory, and waits until its replicas of these topics are out of sync. Returns their topics."""
+        disk = self.cluster.log_dirs[broker - 1][-1]
+        replicas = [(topic, index) for topic in topics for index in self.leaders(topic) if (disk / f"{topic}-{index}").exists()]
+        disk.rename(disk.with_name(f"{disk.name}-failed"))
+        disk.touch()
+
+        def are_out_of_sync() -> bool:
+            client = Client(self.cluster.ports[0])
+            return all(broker not in client.metadata_with_isr(topic)[2][index] for topic, index in replicas)
+        wait_until(f"the failure of a disk of broker {broker} of {self.name}", TIMEOUT, are_out_of_sync, 0.5)
+        return [topic for topic, _ in replicas]
 
     def kill(self, broker: int) -> None:
         end(self.cluster.brokers[broker - 1], 0)

@@ -23,15 +23,15 @@ COMPACTED = {"cleanup.policy": "compact", "segment.ms": "5000", "min.cleanable.d
 
 
 class Stage:
-    def __init__(self, programs: Programs, brokers: int, seed: str, chapter: Chapter, directory: Path) -> None:
+    def __init__(self, programs: Programs, brokers: int, disks: int, seed: str, chapter: Chapter, directory: Path) -> None:
         self.random = random.Random(seed)
         self.chapter = chapter
         self.programs = programs
         self.directory = directory
 
         clients = programs.clients.start(directory / "clients.log", log_level="WARN")
-        self.east = self.active = Site("east", brokers, programs.kafka, clients, directory)
-        self.west = self.standby = Site("west", brokers, programs.kafka, clients, directory)
+        self.east = self.active = Site("east", brokers, programs.kafka, clients, directory, disks=disks)
+        self.west = self.standby = Site("west", brokers, programs.kafka, clients, directory, disks=disks)
 
         self.truemirror = Truemirror(programs.truemirror, Workload("tm", clients, directory), self.east, self.west, directory)
         self.mirrormaker = MirrorMaker(programs.mirrormaker, Workload("mm", clients, directory), self.east, directory)
