@@ -298,6 +298,27 @@ impl MirrorService {
         Ok(self.states.acknowledge(mirror, topics.to_vec()).await?)
     }
 
+    /// Retries the repairs that have been waiting for an operator, in topics that `start` has
+    /// accepted. That command has shown their records and stored a permit, as `recover` does. The
+    /// retry itself approves nothing: a repair that no permit covers waits again.
+    pub(super) async fn retry_waiting_repairs(&self, mirror: &Arc<str>, topics: &BTreeSet<&str>) {
+        let retries = self.states.model().pick_partitions(mirror, |value| {
+            is_repair_given_up(value).then(|| PartitionWrite {
+                doubts: None,
+                ..recovery(value)
+            })
+        });
+
+        let writes: Vec<_> = retries
+            .into_iter()
+            .filter(|(key, _)| topics.contains(&*key.partition.topic))
+            .collect();
+        // After a failed write the partition stays FAILED, and `status` advises `recover`.
+        if !writes.is_empty() {
+            self.states.write(mirror, writes).await;
+        }
+    }
+
     /// Writes the states that retry the partitions, and returns the topics for which this failed. A
     /// write is rejected if the partition's state has changed since it was read. That happens if
     /// the operator's fix causes a new failure reason, such as "the destination topic was deleted".

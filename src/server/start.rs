@@ -103,6 +103,12 @@ impl MirrorService {
             );
         }
 
+        if !request.dry_run {
+            let accepted = results.iter().filter(|result| result.error_code.is_none());
+            let accepted = accepted.map(|result| &*result.name).collect();
+            self.retry_waiting_repairs(&mirror, &accepted).await;
+        }
+
         results.sort_by(|left, right| left.name.cmp(&right.name));
         Ok(results)
     }

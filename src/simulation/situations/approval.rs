@@ -239,12 +239,15 @@ fn create_tickets(cluster: &Kafka, records: i64) {
     }
 }
 
-async fn assert_tickets_wait_for_approval(stage: &mut Stage) {
+/// Checks that the repair of `tickets` waits, and that the command `approval` lets it run.
+async fn assert_tickets_wait_for(stage: &mut Stage, approval: &str) {
     assert_eq!(log_of(&stage.west, "tickets").end(), 25);
 
     let repair = "recover --mirror east-to-west --topics tickets";
     stage.expect(INTO_WEST, "status", 1, repair).await;
-    stage.operate(INTO_WEST, &format!("{repair} --yes")).await;
+    stage
+        .operate(INTO_WEST, &format!("{approval} --topics tickets --yes"))
+        .await;
     assert_eq!(
         log_of(&stage.west, "tickets").end(),
         log_of(&stage.east, "tickets").end()
@@ -261,9 +264,21 @@ fn start_all_does_not_approve_repairing_a_topic_that_it_did_not_list() {
 
             create_tickets(&stage.east, records_on_east);
             stage.settle().await;
-            assert_tickets_wait_for_approval(stage).await;
+            assert_tickets_wait_for(stage, "recover").await;
         });
     }
+}
+
+#[test]
+fn start_runs_a_waiting_repair_that_it_has_shown() {
+    play(async |stage| {
+        create_topic_after_failover(stage).await;
+        stage.operate(INTO_WEST, "start --all --yes").await;
+
+        create_tickets(&stage.east, 30);
+        stage.settle().await;
+        assert_tickets_wait_for(stage, "start").await;
+    });
 }
 
 #[test]
@@ -276,6 +291,6 @@ fn deleting_a_mirror_does_not_approve_repairing_a_topic_that_it_never_mirrored()
 
         create_tickets(&stage.east, 30);
         stage.start(INTO_WEST).await;
-        assert_tickets_wait_for_approval(stage).await;
+        assert_tickets_wait_for(stage, "recover").await;
     });
 }
