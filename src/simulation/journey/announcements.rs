@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use tracing::info;
 
+use super::deployment::Outcome;
 use crate::kafka::RecordRemoval;
 
 #[derive(Debug, Default)]
@@ -15,6 +16,8 @@ pub(super) struct Announcements {
     certain: BTreeSet<(Arc<str>, RecordRemoval)>,
     /// A command has said that it could not compare some logs.
     has_unknown: bool,
+    /// The topics for which the last command has said that its approval is missing or uncertain.
+    unapproved: BTreeSet<Arc<str>>,
 }
 
 impl Announcements {
@@ -55,8 +58,30 @@ impl Announcements {
         }
     }
 
-    pub(super) fn has_topic(&self, topic: &str) -> bool {
-        self.certain.iter().any(|(name, _)| **name == *topic)
+    /// Takes note of the topics for which a command has advised `recover`, because it could not
+    /// compare their logs.
+    pub(super) fn add_uncompared(&mut self, output: &str) {
+        let topics = output
+            .lines()
+            .filter_map(|line| line.split_once(": truemirror cannot show the records"));
+        self.unapproved
+            .extend(topics.map(|(topic, _)| Arc::from(topic)));
+    }
+
+    /// Adds the preview of a `recover`. If the command has failed after it, the approval may or may
+    /// not have been stored, so the repair may run, or the command may have to be repeated.
+    pub(super) fn add_recover(&mut self, topic: &str, outcome: &Outcome) {
+        self.add_preview(&outcome.output);
+        if outcome.is_done() {
+            self.unapproved.remove(topic);
+            self.add_uncompared(&outcome.output);
+        } else {
+            self.unapproved.insert(topic.into());
+        }
+    }
+
+    pub(super) fn is_approved(&self, topic: &str) -> bool {
+        !self.unapproved.contains(topic) && self.certain.iter().any(|(name, _)| **name == *topic)
     }
 
     fn add(&mut self, topic: &str, destruction: RecordRemoval) {

@@ -381,7 +381,7 @@ impl<'w> Operator<'w> {
                 if preview.result.is_ok() {
                     announced.add_preview(&preview.output);
                     let starting = mirror.borrow().command("start --all --yes");
-                    starting.await;
+                    announced.add_uncompared(&starting.await.output);
                 }
             }
 
@@ -412,7 +412,7 @@ impl<'w> Operator<'w> {
 
     /// Approves the repair of the topics that the applications have created on the destination of a
     /// one-way mirror. Topics whose repair `plan` or a dry run has already shown (`announced`) are
-    /// left out, because they must not need another approval.
+    /// left out, because they must not need another approval, unless a command has said so.
     async fn approve_unannounced(
         &self,
         mirror: &Mirror,
@@ -425,7 +425,7 @@ impl<'w> Operator<'w> {
         let topics: BTreeSet<_> = waiting.filter_map(|row| row["topic"].as_str()).collect();
 
         for topic in topics {
-            if announced.has_topic(topic) {
+            if announced.is_approved(topic) {
                 continue;
             }
             assert!(self.may_differ, "an equal copy of {topic} needs approval");
@@ -433,9 +433,7 @@ impl<'w> Operator<'w> {
             let recovering = mirror
                 .borrow()
                 .command(&format!("recover --topics {topic} --yes"));
-            // The operator has seen and approved the preview even if the command fails afterwards,
-            // for example because a process is killed before it responds.
-            announced.add_preview(&recovering.await.output);
+            announced.add_recover(topic, &recovering.await);
         }
     }
 
