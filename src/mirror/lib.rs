@@ -631,8 +631,11 @@ impl Mirror {
 
     fn log_end_read(&mut self, tag: Tag, response: Option<EndRead>) {
         let partition = self.partitions.get_mut(tag.key);
-        let end = partition
-            .and_then(|partition| append::log_end_read(partition, response, &mut self.effects));
+        let end = partition.and_then(|partition| {
+            let end = append::log_end_read(partition, response, &mut self.effects)?;
+            append::foreign_writes::check_growth(partition, &end, &self.cx, &mut self.effects);
+            Some(end)
+        });
         self.run_actions();
 
         self.drive(tag, |machine| match end {
@@ -666,6 +669,7 @@ impl Mirror {
             } => {
                 append::foreign_writer_read(partition, offset, &reason, producer_id, cx, effects);
             }
+            PartitionResponse::ClientWrote => partition.drive(effects, AppendMachine::client_wrote),
             PartitionResponse::Tail { end, unconfirmed } => {
                 compare::tail_read(partition, end, unconfirmed, effects)
             }

@@ -134,6 +134,8 @@ pub(crate) enum PartitionResponse {
         reason: String,
         producer_id: Option<ProducerId>,
     },
+    /// A client has written to the log while the machine waited for its end to stop moving.
+    ClientWrote,
     /// The last offsets of the destination's log, which ends at `end`, at which an append may have
     /// been written at the wrong offset.
     Tail {

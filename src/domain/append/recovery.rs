@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::{AppendFailure, AppendMachine, AppendPhase, Effect};
+use super::{AppendFailure, AppendMachine, AppendPhase, Effect, EndRead};
 
 impl AppendMachine {
     /// Backs off exponentially before the next attempt. The first attempt is immediate.
@@ -39,6 +39,29 @@ impl AppendMachine {
             waiting: false,
         };
         Effect::ReadEnd
+    }
+
+    /// If the machine waits for the log end to stop moving, and `end` shows that it has moved
+    /// again, returns the first new offset. Must be called before [`Self::end_read`].
+    #[doc(hidden)]
+    pub fn grown_from(&self, end: &EndRead) -> Option<i64> {
+        match self.phase {
+            AppendPhase::Settling { last_end, .. } => {
+                last_end.filter(|last_end| *last_end < end.high_watermark)
+            }
+            _ => None,
+        }
+    }
+
+    /// Called if a client has written the record at [`Self::grown_from`]. The log end may then
+    /// never stop moving, so the machine goes on to the comparison. Late requests no longer matter,
+    /// because the comparison includes that record, and so fails the partition.
+    #[doc(hidden)]
+    pub fn client_wrote(&mut self) -> Effect {
+        if matches!(self.phase, AppendPhase::Settling { .. }) {
+            self.may_have_late_requests = false;
+        }
+        Effect::None
     }
 
     /// Stops the machine. The batches in flight can be forgotten, because the next start waits

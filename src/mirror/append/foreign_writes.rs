@@ -1,8 +1,9 @@
 //! Detects other producers that write to a mirrored topic on the destination while the source is
 //! idle. Normally the next append reveals them by landing at the wrong offset. Without appends, the
-//! only sign is a log end offset beyond what this process has written.
+//! only sign is a log end offset beyond what this process has written. Also detects those that keep a
+//! partition from starting, because its log end never stops moving.
 
-use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::append::{EndRead, is_of_truemirror};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_kafka::records::log::Log;
 
@@ -43,5 +44,30 @@ pub(crate) fn end_read(partition: &Partition, end: i64, cx: &Context, effects: &
             producer_id,
         };
         Response::Partitions(vec![(tag, response)])
+    });
+}
+
+/// If the log has grown while the partition waits for its end to stop moving, checks whether a
+/// client has written the first new batch. A transaction marker does not count, because it can
+/// arrive long after its producer has gone.
+pub(crate) fn check_growth(
+    partition: &Partition,
+    end: &EndRead,
+    cx: &Context,
+    effects: &mut Effects,
+) {
+    let Some(offset) = partition.machine().grown_from(end) else {
+        return;
+    };
+
+    let (tag, name) = partition.target();
+    let topic_id = partition.destination_topic_id();
+    let log = Log::new(&cx.parts.destination, &name, topic_id).with_retry_timeout(READ_TIMEOUT);
+    effects.send(async move {
+        let batch = log.batch_at(offset).await.ok().flatten();
+        let of_client =
+            batch.filter(|batch| batch.aborts.is_none() && !is_of_truemirror(batch.producer_id));
+        let response = of_client.map(|_| (tag, PartitionResponse::ClientWrote));
+        Response::Partitions(Vec::from_iter(response))
     });
 }
