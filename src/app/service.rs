@@ -2,7 +2,7 @@
 //! processes, to the mirrors of this process. Each request is simply delegated to the component
 //! that handles it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::failover::outside_positions::Signs;
 use truemirror_domain::failover::source_liveness::{SILENT, VERDICT_WAIT};
 use truemirror_domain::failover::waiting_consumers::WaitingConsumers;
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::types::BrokerId;
 use truemirror_failover::application_signs::read_signs;
@@ -181,6 +182,21 @@ impl Sources for View {
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>> {
         let lister = self.mirror(mirror)?.lister;
         Some(async move { lister.list().await }.boxed())
+    }
+
+    fn source_ends(
+        &self,
+        mirror: &str,
+        topics: BTreeSet<Arc<str>>,
+    ) -> BoxFuture<'static, BTreeMap<Arc<str>, LogOffsets>> {
+        let lister = self.mirror(mirror).map(|mirror| mirror.lister);
+        async move {
+            match lister {
+                Some(lister) => lister.ends(&topics).await,
+                None => BTreeMap::new(),
+            }
+        }
+        .boxed()
     }
 
     fn epochs(&self, mirror: &str) -> Option<BoxFuture<'static, EpochForecast>> {

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::shard::{Draft, Shard};
+use truemirror_domain::state_topic::failover_point::{FailoverPoint, OldCluster};
 use truemirror_domain::state_topic::notes::{Note, NoteKey};
 use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::values::{CoordinatorValue, StateKey, StateRecord, StateValue};
@@ -294,15 +295,15 @@ impl Actor {
         self.append_failover_times(shard, failover_times).await
     }
 
-    /// Records when the failovers with these `keys` ended, by the broker's clock. This is appended
+    /// Records when these `failovers` ended, by the broker's clock. This is appended
     /// after the state records of the failover itself, so that an error here cannot prevent the
     /// failover.
     async fn append_failover_times(
         &mut self,
         shard: &mut Shard,
-        keys: Vec<NoteKey>,
+        failovers: Vec<(NoteKey, OldCluster)>,
     ) -> Result<(), LogError> {
-        if keys.is_empty() {
+        if failovers.is_empty() {
             return Ok(());
         }
         let Some(time_ms) = self.log.broker_time_ms().await? else {
@@ -313,9 +314,13 @@ impl Actor {
             return Ok(());
         };
 
-        let notes = keys
-            .into_iter()
-            .map(|key| ShardRecord::Note(key, Some(Note::FailoverTime(time_ms))));
+        let notes = failovers.into_iter().map(|(key, old_cluster)| {
+            let point = FailoverPoint {
+                time_ms: Some(time_ms),
+                old_cluster,
+            };
+            ShardRecord::Note(key, Some(Note::FailoverTime(point)))
+        });
         self.log.append(shard, notes.collect()).await
     }
 

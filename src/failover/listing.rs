@@ -1,18 +1,24 @@
 //! Fetches a fresh list of a mirror's topics from the source, so that a failover or its forecast
 //! also covers topics that were created moments ago. It does not create them on the destination;
-//! `sync::topics` does.
+//! `sync::topics` does. Also reads the end offsets at which a failover finds the source's logs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failover::additions::{Listing, NO_RESPONSE_TIMEOUT};
 use truemirror_domain::standing::{Standing, TopicClaims};
+use truemirror_domain::state_topic::group_records::OffsetsByPartition;
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::topics::desired::{TopicGate, another_source};
-use truemirror_kafka::cluster::{Metadata, Topics};
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::cluster::{Lane, Metadata, Topics};
+use truemirror_kafka::offsets::OffsetKind;
+use truemirror_kafka::offsets::log_ends::{LogEnds, by_leader};
 use truemirror_sync::jobs::context::MirrorContext;
 
 /// The shorter timeout for a source that was already unreachable.
@@ -20,6 +26,9 @@ const UNREACHABLE_SOURCE_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The timeout for a listing. The operator waits for it.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a failover waits for a leader's end offsets.
+const ENDS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Lists the source topics of one mirror. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -57,6 +66,53 @@ impl Lister {
             _ if was_gone => Listing::Gone,
             _ => Listing::Unknown,
         }
+    }
+
+    /// Returns the high watermarks of these topics, at the leaders of the last listing. Leaves out
+    /// the partitions whose leader does not respond in time.
+    ///
+    /// Log end offsets would not do: after an election, new records can take the offsets above the
+    /// high watermark.
+    pub async fn ends(&self, topics: &BTreeSet<Arc<str>>) -> BTreeMap<Arc<str>, LogOffsets> {
+        let source = &self.context.source;
+        let listed = source.leaders();
+        let mut names = Vec::new();
+        for (name, topic) in topics
+            .iter()
+            .filter_map(|name| listed.topics.get_key_value(name))
+        {
+            let indexes = topic.partitions.keys();
+            names.extend(indexes.map(|index| TopicPartition::of(name, *index)));
+        }
+
+        let leaders = by_leader(source, &names);
+        let reader = LogEnds::new(
+            source,
+            Lane::Control,
+            ENDS_TIMEOUT,
+            [OffsetKind::HighWatermark],
+        );
+        let mut requests = Vec::new();
+        for (leader, partitions) in &leaders {
+            requests.push(timeout(ENDS_TIMEOUT, reader.at(*leader, partitions)));
+        }
+        let responses = join_all(requests).await;
+
+        let mut ends = BTreeMap::new();
+        for (partitions, response) in leaders.into_values().zip(responses) {
+            for ((name, _), end) in partitions.into_iter().zip(response.unwrap_or_default()) {
+                if let Ok([end]) = end
+                    && end >= 0
+                {
+                    let topic_id = listed.topic_id(&name.topic);
+                    let of_topic = ends
+                        .entry(name.topic)
+                        .or_insert_with(|| LogOffsets::new(topic_id, OffsetsByPartition::new()));
+                    of_topic.offsets.insert(name.partition, end);
+                }
+            }
+        }
+        ends
     }
 
     fn is_another_cluster(&self, source: &Metadata) -> bool {

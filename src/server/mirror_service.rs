@@ -5,7 +5,7 @@
 //! A *stop* ends the mirroring of topics and makes them writable at the destination. It is part of
 //! both a failover and a *switch*, the planned move of clients to the destination.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use truemirror_coordinator::{Handle, TopicSelector};
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::outside_positions::Signs;
 use truemirror_domain::failover::waiting_consumers::WaitingConsumers;
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::status::Status;
 use truemirror_readiness::Report;
@@ -81,6 +82,14 @@ pub trait Sources: Send + Sync {
     /// Lists the topics of a mirror's source, within seconds; `None` if this process does not have
     /// the mirror.
     fn list(&self, mirror: &str) -> Option<BoxFuture<'static, Listing>>;
+
+    /// Reads the high watermarks of these topics on the source, within seconds. Leaves out the
+    /// partitions whose leader does not respond.
+    fn source_ends(
+        &self,
+        mirror: &str,
+        topics: BTreeSet<Arc<str>>,
+    ) -> BoxFuture<'static, BTreeMap<Arc<str>, LogOffsets>>;
 
     /// Copies the configs of these topics from the source one last time before a stop, within
     /// seconds.

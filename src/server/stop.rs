@@ -15,6 +15,7 @@ use truemirror_domain::failover::source_liveness::LISTING_WAIT;
 use truemirror_domain::shard::{Command, StopFacts, StopOptions};
 use truemirror_domain::standing::Standing;
 use truemirror_domain::state_topic::commands::PromotionCause;
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise, TopicValue};
@@ -34,12 +35,19 @@ type Outcomes = BTreeMap<Arc<str>, Result<(), CallError>>;
 /// The topics of one stop, each with the addition that must still be mirrored, if any.
 type StoppedTopics = Vec<(Arc<str>, Option<Addition>)>;
 
+/// The source's high watermarks when the stop began, by topic.
+type SourceEnds = BTreeMap<Arc<str>, LogOffsets>;
+
 fn destination_unlisted(destination: &str) -> CallError {
     let message = format!(
         "{destination} did not list its topics, so the failover may have missed some of them; run \
          the command again"
     );
     CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, message)
+}
+
+fn has_source_answered(request: &StopMirrorTopicsRequest, listing: &Listing) -> bool {
+    matches!(listing, Listing::Topics(_)) || has_command_reached_source(request)
 }
 
 impl MirrorService {
@@ -105,12 +113,15 @@ impl MirrorService {
             .and_then(|sources| sources.list(mirror));
         let mut listing = listing.unwrap_or_else(|| async { Listing::Gone }.boxed());
         let early_listing = timeout(LISTING_WAIT, &mut listing).await.ok();
+        let listed_so_far = early_listing.as_ref().unwrap_or(&Listing::Unknown);
+        let source_ends = self
+            .read_source_ends(&request, &recorded, listed_so_far, is_requested)
+            .await;
         if let (Some(Listing::Topics(_)), Some(sources)) = (&early_listing, &self.sources)
             && !request.dry_run
         {
             sources.copy_configs(mirror, recorded.clone()).await;
         }
-        let listed_so_far = early_listing.as_ref().unwrap_or(&Listing::Unknown);
         let awaited = self
             .check_waiting_consumers(mirror, &recorded, &patterns, listed_so_far)
             .await?;
@@ -125,7 +136,7 @@ impl MirrorService {
         });
         let now_ms = command.as_ref().map_or(0, |command| command.now_ms);
         let mut outcomes = self
-            .stop_topics(&request, additions, command, listed_so_far)
+            .stop_topics(&request, additions, command, listed_so_far, &source_ends)
             .await?;
 
         // The second step stops the requested topics that have no state record.
@@ -184,7 +195,7 @@ impl MirrorService {
         if !unrecorded.is_empty() {
             let unrecorded = unrecorded.into_iter().collect();
             outcomes.extend(
-                self.stop_topics(&request, unrecorded, command, &listing)
+                self.stop_topics(&request, unrecorded, command, &listing, &source_ends)
                     .await?,
             );
         }
@@ -193,6 +204,32 @@ impl MirrorService {
         }
 
         Ok(stop_results(&request, outcomes, &records, &awaited))
+    }
+
+    /// Reads the end offsets up to which the failover approves removing records from the source.
+    /// Returns none for a source that has not responded, which must not delay the failover.
+    async fn read_source_ends(
+        &self,
+        request: &StopMirrorTopicsRequest,
+        recorded: &BTreeSet<Arc<str>>,
+        listing: &Listing,
+        is_requested: impl Fn(&Arc<str>) -> bool,
+    ) -> SourceEnds {
+        let is_needed = !request.dry_run && has_source_answered(request, listing);
+        let Some(sources) = self.sources.as_ref().filter(|_| is_needed) else {
+            return SourceEnds::new();
+        };
+
+        let mirror = &request.mirror_name;
+        let mut topics = recorded.clone();
+        if let Listing::Topics(listed) = listing {
+            topics.extend(listed.keys().cloned());
+        }
+        if let Some(pairing) = self.states.pairing(mirror) {
+            topics.extend(pairing.snapshot().topics.into_keys());
+        }
+        topics.retain(is_requested);
+        sources.source_ends(mirror, topics).await
     }
 
     /// Returns, for each of these topics, what the stop must still copy because the source has
@@ -274,6 +311,7 @@ impl MirrorService {
         topics: StoppedTopics,
         command: Option<Command>,
         listing: &Listing,
+        source_ends: &SourceEnds,
     ) -> Result<Outcomes, CallError> {
         let names: Vec<Arc<str>> = topics.iter().map(|(name, _)| Arc::clone(name)).collect();
         let options = StopOptions {
@@ -285,8 +323,8 @@ impl MirrorService {
 
         let stopped = self.states.model().stopped_partitions(&request.mirror_name);
         let facts = StopFacts {
-            source_has_answered: matches!(listing, Listing::Topics(_))
-                || has_command_reached_source(request),
+            source_has_answered: has_source_answered(request, listing),
+            source_ends: source_ends.clone(),
             still_stopped: stopped.into_iter().map(|key| key.partition.topic).collect(),
         };
 

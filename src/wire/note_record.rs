@@ -21,7 +21,9 @@
 //! | `Finished` | 1 at partition 0 if the destination stays active |
 //! | `Quota` | the bits of the float at partition 0 |
 //! | `Expired` | the first offset at each partition p, and the end at partition -1 - p |
-//! | `ExcessBytes`, `Replicas`, `FailoverTime`, `FirstSeen`, `OtherStateTopic` | the number at partition 0 |
+//! | `ExcessBytes`, `Replicas`, `FirstSeen`, `OtherStateTopic` | the number at partition 0 |
+//! | `FailoverTime` | the time at partition 0, and 1 at -2 if the old cluster was unreachable |
+//! | the same if it responded | 2 at -2, a short topic id at -1, the time at -3, each offset at p + 1 |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +33,7 @@ use truemirror_domain::access::quotas::QuotaValue;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::beginning::OldEnds;
 use truemirror_domain::state_topic::compaction::Compaction;
+use truemirror_domain::state_topic::failover_point::{FailoverPoint, OldCluster};
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind};
@@ -66,11 +69,15 @@ const ORIGINAL_LIMIT_SLOT: i32 = -2;
 const RAISED_LIMIT_SLOT: i32 = -3;
 const SUSPENDED_LIMIT_SLOT: i32 = -4;
 const SUSPENDED_ID_SLOT: i32 = -5;
+const OLD_CLUSTER_SLOT: i32 = -2;
+const RESPONDED_TIME_SLOT: i32 = -3;
 /// The slot of the number in a note that has only one.
 const ONLY_SLOT: i32 = 0;
 
 const GIVEN_BY_FAILOVER: i64 = 1;
 const DESTINATION_IS_ACTIVE: i64 = 1;
+const WAS_UNREACHABLE: i64 = 1;
+const HAS_RESPONDED: i64 = 2;
 
 const fn type_id_of(kind: NoteKind) -> i16 {
     match kind {
@@ -329,7 +336,8 @@ fn pack(note: &Note) -> Option<Numbers> {
         Note::Finished(Side::Source) => Numbers::new(),
         Note::Finished(Side::Destination) => [(ONLY_SLOT, DESTINATION_IS_ACTIVE)].into(),
         Note::ExcessBytes(bytes) => [(ONLY_SLOT, *bytes)].into(),
-        Note::FailoverTime(time_ms) | Note::FirstSeen(time_ms) => [(ONLY_SLOT, *time_ms)].into(),
+        Note::FirstSeen(time_ms) => [(ONLY_SLOT, *time_ms)].into(),
+        Note::FailoverTime(point) => pack_failover_point(point),
         Note::Replicas(factor) => [(ONLY_SLOT, i64::from(*factor))].into(),
         Note::OtherStateTopic(id) => [(ONLY_SLOT, i64::from_be_bytes(id.0))].into(),
     })
@@ -411,7 +419,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         }
         NoteKind::ExcessBytes => Note::ExcessBytes(i64::from_be_bytes(take(ONLY_SLOT))),
         NoteKind::FirstSeen => Note::FirstSeen(i64::from_be_bytes(take(ONLY_SLOT))),
-        NoteKind::FailoverTime => Note::FailoverTime(i64::from_be_bytes(take(ONLY_SLOT))),
+        NoteKind::FailoverTime => Note::FailoverTime(unpack_failover_point(numbers)),
         NoteKind::Replicas => Note::Replicas(i64::from_be_bytes(take(ONLY_SLOT)).try_into().ok()?),
         NoteKind::OtherStateTopic => Note::OtherStateTopic(ShortId(take(ONLY_SLOT))),
     })
@@ -449,6 +457,48 @@ fn unpack_raised_retention(mut numbers: Numbers) -> RaisedRetention {
             original_ms,
         }),
     }
+}
+
+/// Version 0.6.0 reads only `ONLY_SLOT`, and approves the records up to that time. The slot stays
+/// empty if the old cluster has responded, so that this version reads 1970 and asks an operator.
+fn pack_failover_point(point: &FailoverPoint) -> Numbers {
+    let (time_slot, mut numbers) = match &point.old_cluster {
+        OldCluster::Unknown => (ONLY_SLOT, Numbers::new()),
+        OldCluster::Unreachable => (ONLY_SLOT, [(OLD_CLUSTER_SLOT, WAS_UNREACHABLE)].into()),
+        OldCluster::Responded(ends) => {
+            let mut numbers = with_id(&shifted(&ends.offsets, 1), ends.topic);
+            numbers.insert(OLD_CLUSTER_SLOT, HAS_RESPONDED);
+            (RESPONDED_TIME_SLOT, numbers)
+        }
+    };
+    numbers.extend(point.time_ms.map(|time_ms| (time_slot, time_ms)));
+    numbers
+}
+
+fn unpack_failover_point(mut numbers: Numbers) -> FailoverPoint {
+    let time_ms = numbers
+        .remove(&ONLY_SLOT)
+        .or_else(|| numbers.remove(&RESPONDED_TIME_SLOT));
+    let old_cluster = match numbers.remove(&OLD_CLUSTER_SLOT) {
+        Some(WAS_UNREACHABLE) => OldCluster::Unreachable,
+        Some(HAS_RESPONDED) => {
+            let mut ends = log_offsets(numbers);
+            ends.offsets = shifted(&ends.offsets, -1);
+            OldCluster::Responded(ends)
+        }
+        _ => OldCluster::Unknown,
+    };
+    FailoverPoint {
+        time_ms,
+        old_cluster,
+    }
+}
+
+fn shifted(numbers: &Numbers, slots: i32) -> Numbers {
+    numbers
+        .iter()
+        .map(|(slot, number)| (slot.saturating_add(slots), *number))
+        .collect()
 }
 
 /// The slot for the end of the range whose start is in slot `partition`.
@@ -566,7 +616,17 @@ mod tests {
                 75,
                 [(-5, 1), (-4, 60), (-3, 12), (-2, 10), (-1, 1), (2, 7)].into(),
             ),
-            (Note::FailoverTime(5), 87, [(0, 5)].into()),
+            (failover(OldCluster::Unknown), 87, [(0, 5)].into()),
+            (
+                failover(OldCluster::Unreachable),
+                87,
+                [(-2, 1), (0, 5)].into(),
+            ),
+            (
+                failover(OldCluster::Responded(log_offsets.clone())),
+                87,
+                [(-3, 5), (-2, 2), (-1, 1), (3, 7)].into(),
+            ),
             (Note::Replicas(3), 76, [(0, 3)].into()),
             (Note::OtherStateTopic(source.into()), 77, [(0, 1)].into()),
             (Note::FenceRemoved, 34, [].into()),
@@ -590,6 +650,13 @@ mod tests {
                 [(-2, 2), (-1, 1)].into(),
             ),
         ]
+    }
+
+    fn failover(old_cluster: OldCluster) -> Note {
+        Note::FailoverTime(FailoverPoint {
+            time_ms: Some(5),
+            old_cluster,
+        })
     }
 
     /// Notes about stopping a topic: a stop in progress, a result without partitions, and a result

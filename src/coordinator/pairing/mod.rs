@@ -26,10 +26,12 @@ use truemirror_domain::failback::snapshot::{
 use truemirror_domain::shard::Command;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::commands::{PromotionCause, Scope};
+use truemirror_domain::state_topic::failover_point::{FailoverPoint, OldCluster};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::stop::StopNote;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::status::PairStatus;
@@ -466,6 +468,23 @@ impl Pairing {
         })
     }
 
+    fn their_failover(&self, topic: &Arc<str>) -> Option<FailoverPoint> {
+        let key = NoteKind::FailoverTime.of(&self.names.pair, topic);
+        self.upstream.model()?.note(&key)?.failover_point().cloned()
+    }
+
+    fn their_stop(&self, topic: &Arc<str>) -> Option<StopNote> {
+        let key = NoteKind::Stop.of(&self.names.pair, topic);
+        self.upstream.model()?.note(&key)?.stop().cloned()
+    }
+
+    /// True while the opposite mirror's failover may still find our destination up, although that
+    /// was unreachable when the failover began. What it approves is not final until then.
+    pub fn is_failover_undecided(&self, topic: &Arc<str>) -> bool {
+        self.their_stop(topic)
+            .is_some_and(|stop| stop.result.is_none() && !stop.source_has_answered)
+    }
+
     /// The time of the opposite mirror's last failover of a topic. A failover approves the removal
     /// of unmirrored records, except those with a later timestamp. If no broker has reported the
     /// time, that of the host's clock is used. That is safe even if the clock is wrong, because the
@@ -473,8 +492,8 @@ impl Pairing {
     pub fn failover_time_ms(&self, topic: &Arc<str>) -> Option<i64> {
         let there = self.upstream.model()?;
         let pair = &self.names.pair;
-        if let Some(note) = there.note(&NoteKind::FailoverTime.of(pair, topic)) {
-            return note.failover_time().copied();
+        if let Some(time_ms) = self.their_failover(topic).and_then(|point| point.time_ms) {
+            return Some(time_ms);
         }
 
         let commands = there
@@ -484,14 +503,17 @@ impl Pairing {
         of_command.or_else(|| Some(there.topic(pair, topic)?.source_watch?.began_ms))
     }
 
-    /// A failover approves the removal of the unmirrored records that the failed cluster, now our
-    /// destination, had when it came back. Records written later are not covered. So this lowers
-    /// its current `log_ends` to any lower end offsets that were seen earlier, by the other site or
-    /// by the process that mirrors the partition.
+    /// A failover approves the removal of the unmirrored records that the old cluster, now our
+    /// destination, had when the command began or, if it was unreachable, when it came back. So
+    /// this lowers its current `log_ends` to any lower end offsets that were seen earlier, by the
+    /// other site or by the process that mirrors the partition.
     pub fn covered_by_failover(&self, topic: &Arc<str>, mut log_ends: LogOffsets) -> LogOffsets {
+        let stop = self.their_stop(topic);
+        OldCluster::of(self.their_failover(topic).as_ref(), stop.as_ref()).narrow(&mut log_ends);
+
         // If the two mirrors do not name each other as their pair, this one begins only when an
-        // operator starts it. That moment then counts as the return of the cluster, so what the
-        // other site saw before is ignored.
+        // operator starts it. That moment then counts as the return of the cluster, so the late
+        // writes that the other site saw before are ignored.
         let PairRecords { link, there, .. } = self.records();
         let their_record = there
             .filter(|_| link == Link::Mutual)

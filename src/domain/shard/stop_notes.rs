@@ -1,14 +1,17 @@
 //! To *stop* a topic is to end its mirroring and make it writable, as a failover does. This file
 //! maintains the *stop note*, the record in the state topic that describes such a stop. It is
 //! written when an operator stops the topic, and later gets the result, including any records that
-//! were not mirrored. Acknowledging those missing records removes it.
+//! were not mirrored. Acknowledging those missing records removes it. The [`FailoverPoint`] is
+//! written along with it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Command, Draft, Refusal, StopOptions};
 use crate::failback::planner::plan;
 use crate::failback::snapshot::Direction;
+use crate::state_topic::failover_point::{FailoverPoint, OldCluster};
+use crate::state_topic::log_offsets::LogOffsets;
 use crate::state_topic::notes::{Note, NoteKey, NoteKind};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::stop::{StopNote, StopResult};
@@ -21,6 +24,8 @@ use crate::state_topic::values::Addition;
 pub struct StopFacts {
     /// The source has responded during this stop, or to the command that has ordered it.
     pub source_has_answered: bool,
+    /// The source's high watermarks when the command began, as far as its leaders have responded.
+    pub source_ends: BTreeMap<Arc<str>, LogOffsets>,
     /// The topics with a partition that an earlier stop has left STOPPED.
     pub still_stopped: BTreeSet<Arc<str>>,
 }
@@ -88,10 +93,23 @@ impl Draft<'_> {
                     ..StopNote::default()
                 };
                 self.set_note(mirror, topic, Note::Stop(note));
-                self.remove_note(NoteKind::FailoverTime.of(mirror, topic));
+                if facts.source_has_answered {
+                    let ends = facts.source_ends.get(topic).cloned().unwrap_or_default();
+                    self.note_source_ends(mirror, topic, ends);
+                } else {
+                    self.remove_note(NoteKind::FailoverTime.of(mirror, topic));
+                }
             }
         }
         outcomes
+    }
+
+    fn note_source_ends(&mut self, mirror: &Arc<str>, topic: &Arc<str>, ends: LogOffsets) {
+        let point = FailoverPoint {
+            time_ms: None,
+            old_cluster: OldCluster::Responded(ends),
+        };
+        self.set_note(mirror, topic, Note::FailoverTime(point));
     }
 
     /// True if the source was down when this topic was stopped, and may have returned: truemirror
@@ -117,10 +135,10 @@ impl Draft<'_> {
         topics.into_keys().collect()
     }
 
-    /// Returns the keys of the [`Note::FailoverTime`] notes that are due: one for each failover
-    /// that gets its result in this draft.
+    /// Returns the [`Note::FailoverTime`] notes that are due, without their time: one for each
+    /// failover that gets its result in this draft.
     #[doc(hidden)]
-    pub fn due_failover_times(&self) -> Vec<NoteKey> {
+    pub fn due_failover_times(&self) -> Vec<(NoteKey, OldCluster)> {
         let has_result = |note: Option<&Note>| {
             note.and_then(Note::stop)
                 .is_some_and(|stop| stop.result.is_some())
@@ -134,7 +152,13 @@ impl Draft<'_> {
             .keys()
             .filter(|key| has_result(self.note(key)) && !has_result(self.shard.notes.get(key)))
             .filter(|key| !is_switched(key))
-            .map(|key| NoteKind::FailoverTime.of(&key.mirror, &key.topic))
+            .map(|key| {
+                let stop = self.stop_note(&key.mirror, &key.topic);
+                let key = NoteKind::FailoverTime.of(&key.mirror, &key.topic);
+                let point = self.note(&key).and_then(Note::failover_point);
+                let old_cluster = OldCluster::of(point, stop);
+                (key, old_cluster)
+            })
             .collect()
     }
 
@@ -164,6 +188,18 @@ impl Draft<'_> {
             return;
         }
 
+        // If the source was unreachable when the command began, the offsets of its first response
+        // stand in. The owner of a partition reads `decided_end` once, before it catches up.
+        let was_unreachable = !note.source_has_answered;
+        let first_ends = result.partitions.iter().filter_map(|(index, partition)| {
+            Some((
+                *index,
+                partition.decided_end.or(partition.source_end_offset)?,
+            ))
+        });
+        let topic_id = self.topic(mirror, topic).map(|old| old.source_topic_id);
+        let first_ends = LogOffsets::new(topic_id.unwrap_or_default(), first_ends.collect());
+
         let mut partitions = result.partitions.values();
         let has_answered_owner = partitions.any(|partition| partition.source_end_offset.is_some());
         let note = StopNote {
@@ -171,6 +207,9 @@ impl Draft<'_> {
             result: Some(result.abridged()),
             ..*note
         };
+        if was_unreachable && note.has_found_source_up() {
+            self.note_source_ends(mirror, topic, first_ends);
+        }
         self.set_note(mirror, topic, Note::Stop(note));
     }
 
@@ -226,6 +265,7 @@ mod tests {
         let repeated = StopFacts {
             source_has_answered: false,
             still_stopped: ["orders".into()].into(),
+            ..StopFacts::default()
         };
         let facts = [first, repeated];
 

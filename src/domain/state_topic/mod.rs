@@ -8,6 +8,7 @@ pub mod compaction;
 pub mod config_mismatch;
 pub mod differences;
 pub mod early_rescue;
+pub mod failover_point;
 pub mod finished;
 pub mod group_records;
 pub mod late_start;

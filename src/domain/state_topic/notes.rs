@@ -15,6 +15,7 @@ use super::compaction::Compaction;
 use super::config_mismatch::ConfigMismatch;
 use super::differences::NotedDifferences;
 use super::early_rescue::EarlyRescue;
+use super::failover_point::FailoverPoint;
 use super::group_records::OffsetsByPartition;
 use super::late_start::{LateStart, Start};
 use super::log_offsets::LogOffsets;
@@ -113,8 +114,8 @@ pub enum Note {
     /// The configs that the last stop could not give the source's values. Each stays until an
     /// operator changes or acknowledges it.
     ConfigMismatches(Vec<ConfigMismatch>),
-    /// When the last failover ended, by a broker's clock, in milliseconds since 1970.
-    FailoverTime(i64),
+    /// The point up to which the last failover approves removing records from the old cluster.
+    FailoverTime(FailoverPoint),
     /// Records are being saved to a rescue topic while their repair still waits for approval. The
     /// key has the name of the rescue topic.
     EarlyRescue(EarlyRescue),
@@ -308,9 +309,9 @@ impl Note {
         }
     }
 
-    pub const fn failover_time(&self) -> Option<&i64> {
+    pub const fn failover_point(&self) -> Option<&FailoverPoint> {
         match self {
-            Self::FailoverTime(time_ms) => Some(time_ms),
+            Self::FailoverTime(point) => Some(point),
             _ => None,
         }
     }

@@ -23,6 +23,15 @@ pub struct StopNote {
     pub result: Option<StopResult>,
 }
 
+impl StopNote {
+    /// True if the source has responded during the stop, or has shown that it is up at its end.
+    pub fn has_found_source_up(&self) -> bool {
+        let source_at_end = self.result.as_ref().map(|result| result.source);
+        self.source_has_answered
+            || source_at_end.is_some_and(|source| source != SourceAtEnd::Unreachable)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StopResult {
     pub source: SourceAtEnd,

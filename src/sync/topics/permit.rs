@@ -13,7 +13,7 @@ use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::gate::{Clearance, Destruction, Passage, RescueDue};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::permit::{Approval, RepairPermit};
+use truemirror_domain::state_topic::permit::{Approval, Grantor, RepairPermit};
 use truemirror_removal::Subject;
 
 use super::context::Context;
@@ -98,8 +98,15 @@ async fn read_approval(context: &Context, subject: &Subject<'_>) -> Result<Appro
     let pairing = context.pairing.as_ref();
 
     // A failover grants a permit, which is stored when the failed cluster returns. A repair can be
-    // due before the reconciler has done that, so store it here.
+    // due before the reconciler has done that, so store it here. An operator's permit does not
+    // depend on it.
+    let is_of_operator = |permit: RepairPermit| {
+        permit.grantor == Grantor::Operator && !permit.log_ends.offsets.is_empty()
+    };
     if let Some(pairing) = pairing
+        && !read_permit(context, topic)
+            .await?
+            .is_some_and(is_of_operator)
         && context
             .read_note(topic, NoteKind::Returned)
             .await?

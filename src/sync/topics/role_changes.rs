@@ -80,6 +80,8 @@ impl RoleChanges {
         };
         if let Some((pairing, plan)) = context.pairing.as_ref().zip(plan) {
             due.returned = returned_topics(context, plan);
+            due.returned
+                .retain(|name| !pairing.is_failover_undecided(name));
             due.other_state_topic = unnoted_state_topic(context, pairing, plan);
         }
         if due == DueNotes::default() {
@@ -250,7 +252,8 @@ async fn note_log_starts(context: &Context, topics: &[Arc<str>]) -> Result<(), S
 }
 
 /// Stores the permit that a failover grants, for those `topics` that are mirrored back into the
-/// failed cluster. Fails if the log end offsets of such a topic are unknown.
+/// failed cluster. Fails if the log end offsets of such a topic are unknown, or if its failover has
+/// no result yet.
 pub(super) async fn note_returns(
     context: &Context,
     pairing: &Pairing,
@@ -264,6 +267,16 @@ pub(super) async fn note_returns(
     topics.retain(|name| plan.topics.get(name).is_some_and(awaits_permit));
     if topics.is_empty() {
         return Ok(());
+    }
+    if topics
+        .iter()
+        .any(|name| pairing.is_failover_undecided(name))
+    {
+        return Err(StepError::Waiting(format!(
+            "truemirror at {} has not recorded the result of the failover yet; start it there if \
+             it is not running",
+            pairing.names.source
+        )));
     }
 
     let mut returns = Vec::new();
