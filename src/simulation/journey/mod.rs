@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `runbook` | the operator's steps, and the checks after each step |
 //! | `runbook/switches` | the same for a pair: switches, and a forgotten producer |
+//! | `runbook/living_cluster` | a failover of a pair while producers stay on the old cluster |
 //! | `runbook/old_sources` | the same for logs with prefixes, holes and gaps, under each `method` |
 //! | `runbook/cut_paths` | the same for three hosts with a faulty network |
 //! | `runbook/one_way` | a mirror with a prefix or a late start |
@@ -67,6 +68,8 @@ enum Kind {
     WaysBack,
     /// Both mirrors of a pair run all the time, and the operator switches back and forth.
     Switches,
+    /// A pair fails over while the old cluster is up, and producers keep writing to it.
+    LivingCluster,
     /// The source's logs start above 0 and have offsets without records. During an outage of
     /// truemirror, more records expire before they are mirrored.
     OldSources,
@@ -156,6 +159,14 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<FillsUsed, String>) {
         }
 
         let world = World::new(story.clone(), kind != Kind::WaysBack);
+        if kind == Kind::LivingCluster {
+            tokio::select! {
+                () = world.run_events() => {}
+                () = broker_faults::cause(&world) => {}
+                () = Box::pin(Operator::leave_living_cluster(&world)) => {}
+            }
+            return FillsUsed::new();
+        }
         if kind == Kind::Churn {
             tokio::select! {
                 () = world.run_events() => {}
@@ -238,6 +249,11 @@ fn repeated_failovers_and_failbacks_lose_nothing() {
 #[test]
 fn planned_switches_between_two_clusters_lose_nothing() {
     assert_all_pass(Kind::Switches, 40, &[]);
+}
+
+#[test]
+fn a_failover_beside_a_living_cluster_removes_no_later_record_without_approval() {
+    assert_all_pass(Kind::LivingCluster, 24, &[]);
 }
 
 #[test]

@@ -19,7 +19,7 @@ const RECREATE: &str = "policy.on_divergence = 'recreate'\n";
 const HOUR_MS: i64 = 3_600_000;
 
 /// The number of records in each rescue topic.
-fn rescued(cluster: &Kafka) -> Vec<usize> {
+pub(super) fn rescued(cluster: &Kafka) -> Vec<usize> {
     let state = cluster.state();
     let rescue_topics = state
         .topics

@@ -18,6 +18,7 @@ mod failed_disk;
 mod failed_reads;
 mod failovers;
 mod kept_records;
+mod living_cluster;
 mod log_starts;
 mod masks;
 mod migration;

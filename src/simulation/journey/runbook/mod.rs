@@ -9,6 +9,7 @@
 pub(super) mod churn;
 mod cut_paths;
 pub(super) mod life;
+mod living_cluster;
 mod lost_work;
 pub(super) mod old_sources;
 mod one_way;

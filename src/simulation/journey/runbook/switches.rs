@@ -81,17 +81,17 @@ impl<'w> Operator<'w> {
     }
 
     /// The mirror that currently replicates.
-    fn copying(&self) -> &'w Mirror {
+    pub(super) fn copying(&self) -> &'w Mirror {
         &self.world.mirrors[self.active]
     }
 
     /// The mirror that is currently idle.
-    fn standby(&self) -> &'w Mirror {
+    pub(super) fn standby(&self) -> &'w Mirror {
         &self.world.mirrors[1 - self.active]
     }
 
     /// The source and the destination of the mirror that currently replicates.
-    fn clusters(&self) -> BySide<&'w Kafka> {
+    pub(super) fn clusters(&self) -> BySide<&'w Kafka> {
         let clusters = &self.world.clusters;
         BySide {
             source: &clusters[self.active],
@@ -163,7 +163,7 @@ impl<'w> Operator<'w> {
     }
 
     /// Starts the applications at the other cluster.
-    fn move_applications(&mut self) {
+    pub(super) fn move_applications(&mut self) {
         let BySide {
             source: old,
             destination: new,
@@ -574,19 +574,7 @@ impl<'w> Operator<'w> {
         }
         // No operator has approved the removal of these records, so the topic waits for
         // `truemirror recover`.
-        self.repeat_until_ok(async || {
-            let rows = self.describe(self.copying()).await;
-            self.remove_blockers(self.copying(), &rows).await;
-            let names_remedy = |row: &Value| super::reason(row).contains("truemirror recover");
-            if rows.iter().any(names_remedy) {
-                self.repeat_command(self.copying(), "recover --all --yes", Outcome::is_done)
-                    .await;
-            }
-            self.check(self.copying(), |clusters| clusters.has_equal_records())
-        })
-        .await;
-
-        Box::pin(self.await_equal_copies()).await;
+        Box::pin(self.approve_repairs()).await;
         assert!(
             !settings.rescue || first.is_none_or(|first| world.records().contains(&first)),
             "the record of a forgotten producer is in no topic: {first:?}"
