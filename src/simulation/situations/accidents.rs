@@ -23,8 +23,11 @@ fn set_config(cluster: &Kafka, key: &str, value: &str) {
     });
 }
 
+/// Prepares the topic on a cluster so that its deletion looks like an accident.
+type AddSign = fn(&Kafka);
+
 /// The signs of an accident that a topic can have before it is deleted, with their words.
-const SIGNS: [(fn(&Kafka), &str); 3] = [
+const SIGNS: [(AddSign, &str); 3] = [
     (
         |east| set_config(east, "cleanup.policy", "compact"),
         "was compacted",
@@ -36,7 +39,7 @@ const SIGNS: [(fn(&Kafka), &str); 3] = [
     (|east| commit(east, 4), "group support had not consumed"),
 ];
 
-async fn delete_with_sign(stage: &mut Stage, add_sign: fn(&Kafka)) {
+async fn delete_with_sign(stage: &mut Stage, add_sign: AddSign) {
     start_mirror(stage, POLICY).await;
     add_sign(&stage.east);
     stage.settle().await;
