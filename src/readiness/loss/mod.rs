@@ -293,20 +293,23 @@ impl LossMeter<'_> {
 
         let state = pair.state.state;
         let own_turn = self.states.history(&self.key(&pair.partition));
-        let is_in_turn = is_in_turn(&pair.state, own_turn, pair.ids);
+        let recorded_end = self.recorded_end(pair);
+        // A log that ends before the recorded end has lost its tail, and perhaps the marker of an
+        // earlier transaction with it. So an equal last record proves as little as between turns.
+        let has_lost_tail = overlap.end_offset < recorded_end;
+        let is_in_turn = !has_lost_tail && is_in_turn(&pair.state, own_turn, pair.ids);
+
         let comparing = async {
             match self.effort {
                 Effort::Count if is_in_turn => overlap.count_unless_equal_at_end(state).await,
                 Effort::Count => overlap.count_unmatched(state).await,
                 Effort::Estimate if !is_in_turn && state != PartitionState::Failed => {
-                    overlap
-                        .estimate_between_turns(state, self.recorded_end(pair))
-                        .await
+                    overlap.estimate_between_turns(state, recorded_end).await
                 }
                 Effort::Estimate => {
                     let limits = AgreementLimits {
                         overlap_end: overlap.end_offset,
-                        recorded_end: self.recorded_end(pair),
+                        recorded_end,
                         is_in_turn,
                     };
                     let candidates = limits.candidates(&pair.state);
