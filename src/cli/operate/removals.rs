@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
 use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
 use truemirror_domain::side::BySide;
 use truemirror_wire::mirror_rpc::{
@@ -23,6 +24,13 @@ const TOPICS_PER_REQUEST: usize = 50;
 
 /// The time limit for the comparison of one request. A listener times out a request after 30 s.
 const LONGEST_COMPARISON: Duration = Duration::from_secs(25);
+
+/// The pauses before a comparison that has failed is repeated. They cover a leader election or a
+/// broken connection, after which the topic would otherwise get no permit.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(2)];
+
+/// A comparison that has taken longer than this is not repeated, because an operator is waiting.
+const LONGEST_REPEATED: Duration = Duration::from_secs(10);
 
 /// A connection to a process that runs the mirror and can preview its repairs. It exists only if
 /// the mirror's policy may remove records.
@@ -153,7 +161,7 @@ impl Previewer {
         for chunk in topics.chunks(TOPICS_PER_REQUEST) {
             let previews = match &failure {
                 Some(reason) => Err(Arc::clone(reason)),
-                None => self.preview(chunk).await,
+                None => self.preview_with_retries(chunk).await,
             };
             let previews = previews.unwrap_or_else(|reason| {
                 let unknown = |name: &Arc<str>| TopicRemoval {
@@ -176,6 +184,23 @@ impl Previewer {
             rescue: self.rescue,
             topics: removals,
         }
+    }
+
+    async fn preview_with_retries(
+        &self,
+        topics: &[Arc<str>],
+    ) -> Result<Vec<TopicRemoval>, Arc<str>> {
+        let begun = Instant::now();
+        let mut previews = self.preview(topics).await?;
+
+        for pause in RETRY_PAUSES {
+            if previews.iter().all(is_known) || begun.elapsed() > LONGEST_REPEATED {
+                break;
+            }
+            sleep(pause).await;
+            previews = self.preview(topics).await?;
+        }
+        Ok(previews)
     }
 
     async fn preview(&self, topics: &[Arc<str>]) -> Result<Vec<TopicRemoval>, Arc<str>> {

@@ -12,7 +12,7 @@ use super::table::{
     EAST, INTO_EAST, INTO_WEST, WEST, configuration, lose_east_and_fail_over, start_mirror,
     start_pair,
 };
-use crate::kafka::{Configs, Kafka};
+use crate::kafka::{Configs, Kafka, State};
 
 const RECREATE: &str = "policy.on_divergence = 'recreate'\n";
 
@@ -278,6 +278,29 @@ fn start_runs_a_waiting_repair_that_it_has_shown() {
         create_tickets(&stage.east, 30);
         stage.settle().await;
         assert_tickets_wait_for(stage, "start").await;
+    });
+}
+
+#[test]
+fn a_leader_election_during_the_preview_does_not_cost_the_approval() {
+    play(async |stage| {
+        create_topic_after_failover(stage).await;
+        stage.operate(INTO_WEST, "start --all --yes").await;
+        create_tickets(&stage.east, 30);
+        stage.settle().await;
+
+        stage
+            .east
+            .change(|state| state.partition("tickets", 0).unwrap().lose_leader());
+        let election = async {
+            sleep(Duration::from_secs(2)).await;
+            stage.east.change(State::start_brokers);
+        };
+        let repair = "recover --topics tickets --yes";
+        tokio::join!(stage.expect(INTO_WEST, repair, 0, "will DELETE"), election);
+
+        stage.settle().await;
+        assert_eq!(log_of(&stage.west, "tickets").end(), 30);
     });
 }
 
