@@ -25,6 +25,7 @@ use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::turn::History;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_inventory::logs::{Copies, Originals, SourceOffsets, lacks_partition};
@@ -84,6 +85,16 @@ struct LogPair {
     source: SourceOffsets,
     /// From the end of the copy to the source's high watermark.
     tail: Range<i64>,
+}
+
+impl LogPair {
+    /// True if the copy ends before the offset that its mirror has recorded. It may then have lost
+    /// the commit marker of an earlier transaction, and those records with it. Neither the source's
+    /// leader epochs nor an equal last record would show that.
+    fn has_lost_tail(&self, own_turn: Option<History>) -> bool {
+        let both = self.copy.as_ref().zip(own_turn);
+        both.is_some_and(|(copy, turn)| *copy.end() < turn.copied_end)
+    }
 }
 
 impl LossMeter<'_> {
@@ -172,6 +183,7 @@ impl LossMeter<'_> {
                     self.clusters.source.leader(&pair.partition)
                 && let Some(copy) = &pair.copy
                 && *copy.end() <= pair.source.high_watermark
+                && !pair.has_lost_tail(own_turn)
             {
                 // A leader never removes the records of its own epoch.
                 if epoch == current_leader_epoch {
@@ -293,23 +305,21 @@ impl LossMeter<'_> {
 
         let state = pair.state.state;
         let own_turn = self.states.history(&self.key(&pair.partition));
-        let recorded_end = self.recorded_end(pair);
-        // A log that ends before the recorded end has lost its tail, and perhaps the marker of an
-        // earlier transaction with it. So an equal last record proves as little as between turns.
-        let has_lost_tail = overlap.end_offset < recorded_end;
-        let is_in_turn = !has_lost_tail && is_in_turn(&pair.state, own_turn, pair.ids);
-
+        let is_in_turn =
+            is_in_turn(&pair.state, own_turn, pair.ids) && !pair.has_lost_tail(own_turn);
         let comparing = async {
             match self.effort {
                 Effort::Count if is_in_turn => overlap.count_unless_equal_at_end(state).await,
                 Effort::Count => overlap.count_unmatched(state).await,
                 Effort::Estimate if !is_in_turn && state != PartitionState::Failed => {
-                    overlap.estimate_between_turns(state, recorded_end).await
+                    overlap
+                        .estimate_between_turns(state, self.recorded_end(pair))
+                        .await
                 }
                 Effort::Estimate => {
                     let limits = AgreementLimits {
                         overlap_end: overlap.end_offset,
-                        recorded_end,
+                        recorded_end: self.recorded_end(pair),
                         is_in_turn,
                     };
                     let candidates = limits.candidates(&pair.state);
