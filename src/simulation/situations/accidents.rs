@@ -123,7 +123,7 @@ fn no_copy_expires_while_a_source_log_ends_before_its_copy() {
 
         assert!(has_topic(&stage.west, TOPIC));
         stage
-            .expect(WEST, "status", 1, "restored from a backup")
+            .expect(WEST, "status", 1, "another topic has diverged")
             .await;
     });
 }

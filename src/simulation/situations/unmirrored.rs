@@ -673,7 +673,7 @@ fn records_of_the_standby_are_kept_if_the_original_is_deleted_right_after_start(
         outlive_keep_deleted(stage).await;
 
         stage
-            .expect(WEST, "status", 0, "a client has written")
+            .expect(WEST, "status", 4, "a client has written")
             .await;
         assert_eq!(log_of(&stage.west, "trips").committed().len(), 3);
     });
