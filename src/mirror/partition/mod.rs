@@ -485,7 +485,7 @@ impl Partition {
             && recorded == PartitionState::Mirroring
             && self.source.unconfirmed_since().is_none()
             && self.queue.is_idle()
-            && self.is_replicated()
+            && self.is_settled_on_destination()
             && self.logs.undecided() == Some(0)
             && state.wanted_start(&self.logs, recorded).is_none()
     }
