@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use tracing::info;
+use truemirror_coordinator::Earlier;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::permit::{Grantor, RepairPermit};
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
@@ -33,7 +34,16 @@ impl MirrorService {
             // example after a switch in the other direction. Report only such topics.
             let waiting = model.waiting_repairs(mirror);
             let recreated = model.unmirrored_for(mirror, UnmirroredCause::Recreated);
-            topics.retain(|topic| waiting.contains_key(topic) || recreated.contains(topic));
+            let earlier = Earlier {
+                mirror,
+                here: model,
+                there: None,
+            };
+            topics.retain(|topic| {
+                earlier.needs_approval(topic)
+                    || waiting.contains_key(topic)
+                    || recreated.contains(topic)
+            });
         }
 
         let log_ends = self.states.read_log_ends(&topics).await.into_iter();
