@@ -30,8 +30,10 @@ use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_inventory::logs::{Copies, Originals, SourceOffsets, lacks_partition};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata};
+use truemirror_kafka::offsets::OffsetKind::LogEnd;
 use truemirror_kafka::offsets::describe_producers;
 use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
+use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_kafka::records::log::Log;
 
 pub use self::tail::{CountedTail, TailRead};
@@ -108,6 +110,7 @@ impl LossMeter<'_> {
     ) -> BTreeMap<TopicPartition, Uncopied> {
         let pairs = self.log_pairs(copies, originals);
         let confirmed = self.confirm_by_epochs(&pairs).await;
+        let held_back = self.held_back_offsets(&pairs).await;
         let deadline = Instant::now() + self.reading_timeout;
 
         let counts = stream::iter(pairs)
@@ -127,6 +130,9 @@ impl LossMeter<'_> {
             ]
             .into_iter()
             .sum();
+            if let Some(offsets) = held_back.get(&pair.partition) {
+                uncopied.records.least = uncopied.records.least.saturating_sub(*offsets).max(0);
+            }
             (pair.partition, uncopied)
         });
         comparisons.buffer_unordered(READ_AT_ONCE).collect().await
@@ -208,6 +214,39 @@ impl LossMeter<'_> {
             }
         }
         confirmed
+    }
+
+    /// Returns how many offsets a copy may have above its high watermark, for the partitions in
+    /// which an out-of-sync replica can hold that back. A failover keeps these records, so they are
+    /// not certain to be lost. A healthy destination gets no request.
+    async fn held_back_offsets(&self, pairs: &[LogPair]) -> BTreeMap<TopicPartition, i64> {
+        let lacks_replica = |name: &TopicPartition| {
+            let topic = self.destination_listing.topics.get(&name.topic);
+            let listed = topic.and_then(|topic| topic.partitions.get(&name.partition));
+            listed.is_some_and(|listed| listed.isr.len() < listed.replicas.len())
+        };
+        let copy_ends: BTreeMap<_, _> = pairs
+            .iter()
+            .filter(|pair| self.effort == Effort::Count && lacks_replica(&pair.partition))
+            .filter_map(|pair| Some((pair.partition.clone(), *pair.copy.as_ref()?.end())))
+            .collect();
+        if copy_ends.is_empty() {
+            return copy_ends;
+        }
+
+        let names: Vec<_> = copy_ends.keys().cloned().collect();
+        let destination = self.clusters.destination;
+        let reading = LogEnds::new(destination, Lane::Control, self.response_timeout, [LogEnd]);
+        let log_ends = reading.of_all(&names).await;
+
+        let held_back = copy_ends.into_iter().map(|(name, copy_end)| {
+            let offsets = match log_ends.get(&name) {
+                Some(Ok([log_end])) => log_end.saturating_sub(copy_end).max(0),
+                Some(Err(_)) | None => i64::MAX,
+            };
+            (name, offsets)
+        });
+        held_back.collect()
     }
 
     fn logs_of(&self, pair: &LogPair) -> BySide<Log> {
