@@ -426,6 +426,19 @@ impl Week<'_> {
                 ))
             })
             .await;
+
+        // The records of the replaced topic were rescued, which `status` reports until an operator
+        // has dealt with them.
+        let prefix = format!("{topic}.diverged.");
+        let mut rescue_topics =
+            Vec::from_iter(self.active_cluster().state().topics.keys().cloned());
+        rescue_topics.retain(|name| name.starts_with(&prefix));
+        if !rescue_topics.is_empty() {
+            let dismissal = format!("recover --topics {}", rescue_topics.join(","));
+            self.operator
+                .repeat_command(reverse, &dismissal, Outcome::is_done)
+                .await;
+        }
         true
     }
 
