@@ -103,6 +103,23 @@ fn a_failover_completes() {
 }
 
 #[test]
+fn a_dry_run_does_not_call_the_records_above_the_high_watermark_lost() {
+    play_with_brokers(2, async |stage| {
+        start_mirror(stage, "").await;
+        fail_disk_of_follower(stage);
+        produce(&stage.east, TOPIC, 5);
+        sleep(Duration::from_secs(3)).await;
+        let copy = log_of(&stage.west, TOPIC);
+        assert_eq!(copy.end() - copy.high_watermark(), 5);
+
+        let dry_run = "failover --all --dry-run";
+        stage
+            .expect(INTO_WEST, dry_run, 0, "you would lose at most 5 records")
+            .await;
+    });
+}
+
+#[test]
 fn the_state_topic_accepts_commands_again() {
     play_with_brokers(2, async |stage| {
         start_mirror(stage, "").await;
