@@ -48,7 +48,10 @@ spec:
               --mirror {{ $labels.mirror }} --failed" and follow docs/runbook/failed.md. Fix
               the cause, then run "truemirror recover" unless the error is retried automatically.
             summary: '{{ $value }} partitions of mirror {{ $labels.mirror }} are FAILED'
-          expr: truemirror_partitions{job="truemirror", state="FAILED"} > 0
+          expr: truemirror_partitions{job="truemirror", state="FAILED"} > 0 unless on (job,
+            namespace, mirror) ( truemirror_readiness_findings{job="truemirror", severity="obstacle",
+            code="source-topic-recreated"} > 0 unless on (job, namespace, mirror) truemirror_readiness_findings{job="truemirror",
+            severity="obstacle", code=~"partition-failed|source-topic-deleted"} > 0)
           for: 1m
           labels:
             severity: critical

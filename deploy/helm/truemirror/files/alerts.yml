@@ -43,8 +43,12 @@ groups:
             The topics of this mirror are not being mirrored. Start its processes, or silence this alert if you removed them
             intentionally. It resolves a day after their last metrics, even if they are still gone.
 
+      # A recreated topic that waits for an operator counts as FAILED too, but TruemirrorNotReady already pages for it.
       - alert: TruemirrorPartitionFailed
-        expr: truemirror_partitions{state="FAILED"} > 0
+        expr: >-
+          truemirror_partitions{state="FAILED"} > 0 unless on (job, namespace, mirror) (
+          truemirror_readiness_findings{severity="obstacle", code="source-topic-recreated"} > 0 unless on (job, namespace, mirror)
+          truemirror_readiness_findings{severity="obstacle", code=~"partition-failed|source-topic-deleted"} > 0)
         for: 1m
         labels:
           severity: critical
