@@ -50,6 +50,29 @@ fn probe<'p>(target: Target, request: impl Future<Output = Option<()>> + Send + 
         .boxed()
 }
 
+async fn ping(cluster: &Cluster, id: BrokerId) -> Option<()> {
+    // No other request of a mirror uses this connection.
+    cluster
+        .broker(id, Lane::Heartbeat)
+        .await
+        .inspect_err(|_| cluster.request_refresh())
+        .ok()?
+        .ping(INTERVAL)
+        .await
+        .ok()
+}
+
+/// True if this process knows the brokers of a cluster, and each of them responds now.
+pub(crate) async fn reaches_all_brokers(cluster: &Cluster) -> bool {
+    let brokers = Vec::from_iter(cluster.leaders().brokers.keys().copied());
+    let pings = brokers
+        .iter()
+        .map(|id| timeout(INTERVAL, ping(cluster, *id)));
+    let outcomes = join_all(pings).await;
+
+    !brokers.is_empty() && outcomes.iter().all(|outcome| *outcome == Ok(Some(())))
+}
+
 impl Probes {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
@@ -99,19 +122,9 @@ impl Probes {
         let brokers = leaders.brokers.keys().copied();
         let brokers = brokers.filter(|id| Some(*id) != self.takeover_broker);
 
-        // No other request of a mirror uses this connection.
-        let ping = |id| async move {
-            cluster
-                .broker(id, Lane::Heartbeat)
-                .await
-                .inspect_err(|_| cluster.request_refresh())
-                .ok()?
-                .ping(INTERVAL)
-                .await
-                .ok()
-        };
-
-        brokers.map(|id| probe(target(id), ping(id))).collect()
+        brokers
+            .map(|id| probe(target(id), ping(cluster, id)))
+            .collect()
     }
 
     /// Probes all targets, and returns for each of them whether the probe has failed.

@@ -31,6 +31,7 @@ use truemirror_wire::mirror_rpc::{
 };
 use truemirror_wire::switch_record::SwitchResult;
 
+use crate::probes::reaches_all_brokers;
 use crate::view::View;
 
 /// How long the final sync of ACLs, quotas and group configs may take when mirroring of a topic is
@@ -120,15 +121,21 @@ impl Sources for View {
         async move { view.report(request).await }.boxed()
     }
 
-    fn is_source_reachable(&self, mirror: &Arc<str>) -> BoxFuture<'static, bool> {
+    fn lacks_path_to_source(&self, mirror: &Arc<str>) -> BoxFuture<'static, bool> {
         let view = self.clone();
         let mirror = Arc::clone(mirror);
         async move {
             let request = Depth::Contact.request(Some(&mirror), VERDICT_WAIT);
-            let report = view.report(request).await;
+            let Some(source) = view.mirror(&mirror).map(|view| view.lister.context.source) else {
+                return false;
+            };
+            let (report, has_all_paths) =
+                tokio::join!(view.report(request), reaches_all_brokers(&source));
+
             let mut verdicts = report.mirrors.iter();
-            verdicts
-                .any(|verdict| *verdict.mirror == *mirror && verdict.source.answers == Some(true))
+            let is_source_up = verdicts
+                .any(|verdict| *verdict.mirror == *mirror && verdict.source.answers == Some(true));
+            is_source_up && !has_all_paths
         }
         .boxed()
     }

@@ -55,8 +55,9 @@ pub trait Sources: Send + Sync {
     /// Returns the readiness reports that decide whether a switch of this mirror may start.
     fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report>;
 
-    /// Whether any process reaches the source of this mirror, as `status` reports it.
-    fn is_source_reachable(&self, mirror: &Arc<str>) -> BoxFuture<'static, bool>;
+    /// True if `status` reports the source of this mirror as up, but this process does not reach
+    /// all of its brokers.
+    fn lacks_path_to_source(&self, mirror: &Arc<str>) -> BoxFuture<'static, bool>;
 
     /// Returns what only the process that mirrors a partition knows, such as how far its copy lags,
     /// for the partitions of a mirror.

@@ -89,25 +89,22 @@ impl MirrorService {
         Ok(results)
     }
 
-    /// Fails with a retriable error if this process cannot reach the source, but another one does.
-    /// `status` advises a start in that case, and the mirror is about to move to the other process.
+    /// Fails with a retriable error if the source is up, but this process cannot reach all of its
+    /// brokers. `status` advises a start in that case, and the mirror is about to move to a better
+    /// connected process.
     async fn check_own_path(&self, pairing: &Pairing) -> Result<(), CallError> {
         let Some(sources) = &self.sources else {
             return Ok(());
         };
         let names = &pairing.names;
 
-        let (listed_here, is_reached) = tokio::join!(
-            pairing.existing_at_source(vec![Arc::clone(&names.state_topic)]),
-            sources.is_source_reachable(&names.mirror)
-        );
-        if listed_here.is_some() || !is_reached {
+        if !sources.lacks_path_to_source(&names.mirror).await {
             return Ok(());
         }
 
         let message = format!(
-            "process {} coordinates the mirror, but cannot reach {}. Another process can, and will \
-             take over within a minute",
+            "process {} coordinates the mirror, but cannot reach all brokers of {}. If another \
+             process can, it will take over within a minute",
             self.sidecar, names.source
         );
         Err(CallError::new(

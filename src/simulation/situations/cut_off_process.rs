@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::play;
 use super::stage::{Host, Stage, produce};
 use super::table::{EAST, WEST, configuration, configure_pair};
+use super::{play, play_with_brokers};
 use crate::kafka::{Configs, Kafka};
 use crate::network::{self, Cut};
 
@@ -115,6 +115,26 @@ fn start_waits_for_a_coordinator_that_reaches_the_source() {
         for kind in [Cut::Refused, Cut::Silent] {
             for host in [SECOND_WEST_PORT, WEST_PORT] {
                 cut(host, &stage.east, kind);
+                stage.expect(WEST, start, 0, "1 topic would start").await;
+
+                network::change(BTreeMap::clear);
+                stage.settle().await;
+            }
+        }
+    });
+}
+
+#[test]
+fn start_waits_for_a_coordinator_that_reaches_every_broker_of_the_source() {
+    play_with_brokers(2, async |stage| {
+        start_pair_with_spare_host(stage).await;
+        stage.start(SECOND_WEST).await;
+        leave_topic_undecided(stage).await;
+
+        let start = "start --mirror east-to-west --topics audit --dry-run --timeout 60s";
+        for broker_port in stage.east.ports() {
+            for host in [SECOND_WEST_PORT, WEST_PORT] {
+                network::change(|cuts| cuts.extend([((host, broker_port), Cut::Refused)]));
                 stage.expect(WEST, start, 0, "1 topic would start").await;
 
                 network::change(BTreeMap::clear);
