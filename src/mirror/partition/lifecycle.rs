@@ -354,13 +354,13 @@ impl Partition {
         let end = earlier_ends.fold(self.tail.limit(end), i64::min);
 
         let source_start = self.logs.source_start.unwrap_or(0);
-        let is_compared = end <= source_start
-            || differs_from.is_some()
-            || self.own_turn.round(self.ids()).is_some()
-            || self.newest_turn(cx).below >= end;
+        let was_mirrored =
+            self.own_turn.round(self.ids()).is_some() || self.newest_turn(cx).below >= end;
+        // A difference is not always the first one. If the source has lost its tail and grown
+        // again, the offset is only where its log ended at the time.
+        let is_compared = end <= source_start || (was_mirrored && differs_from.is_none());
         let copy = StoppedCopy {
             end,
-            differs: differs_from.is_some(),
             is_compared,
             has_new_epoch: self.epoch_query(cx).is_some(),
             unconfirmed: self.tail.unconfirmed(),

@@ -20,8 +20,6 @@ pub(crate) const UNKNOWN: &str = "unknown";
 pub(super) struct StoppedCopy {
     /// The end of the copied records, or the first offset that differs from the source.
     pub(super) end: i64,
-    /// The logs differ at `end`.
-    pub(super) differs: bool,
     /// A comparison or earlier mirroring has shown that both logs agree below `end`.
     pub(super) is_compared: bool,
     /// The source has had a leader election, and no fetch has confirmed since that it still has the
@@ -172,9 +170,9 @@ impl StopAccount {
 
         let has_survived_election = self.epoch_end.is_some_and(|end| end >= copy.end);
         let agrees_below_end = copy.is_compared && (!copy.has_new_epoch || has_survived_election);
-        // If the source ends before the copied records do, or exactly where the logs differ, it has
-        // lost records. The logs may then differ at an earlier offset too, so the count is unknown.
-        let is_behind_copy = source_end < copy.end || (source_end == copy.end && copy.differs);
+        // If the source ends before the copied records do, it has lost records. The logs may then
+        // differ at an earlier offset too, so the count is unknown.
+        let is_behind_copy = source_end < copy.end;
         (agrees_below_end && !is_behind_copy).then(|| source_end.saturating_sub(copy.end))
     }
 
@@ -222,7 +220,6 @@ mod tests {
 
     const COPY: StoppedCopy = StoppedCopy {
         end: 4,
-        differs: false,
         is_compared: true,
         has_new_epoch: false,
         unconfirmed: None,
@@ -261,10 +258,6 @@ mod tests {
 
     #[test]
     fn the_number_of_missing_offsets_is_unknown_unless_the_copied_records_match_the_source() {
-        let differing = StoppedCopy {
-            differs: true,
-            ..COPY
-        };
         let uncompared = StoppedCopy {
             is_compared: false,
             ..COPY
@@ -272,11 +265,10 @@ mod tests {
         for (source_end, copy, expected) in [
             (Some(9), COPY, Some(5)),
             (Some(4), COPY, Some(0)),
-            (Some(4), differing, None),
-            (Some(9), differing, Some(5)),
+            (Some(9), uncompared, None),
             (Some(4), uncompared, None),
             (Some(3), COPY, None),
-            (Some(0), differing, Some(0)),
+            (Some(0), uncompared, Some(0)),
             (None, COPY, None),
         ] {
             let missing = left_behind(source_end).missing_offsets(copy);
