@@ -249,6 +249,27 @@ fn the_first_remedy_after_the_undo_of_a_recreated_topic_completes_it() {
 }
 
 #[test]
+fn the_undo_of_a_recreated_topic_survives_a_restart_before_its_repair() {
+    play(async |stage| {
+        start_pair(stage).await;
+        recreate(stage, 3).await;
+        stage.operate(WEST, UNDO).await;
+
+        // `start` has not shown the last record, so the repair waits.
+        let topic = "--mirror west-to-east --topics orders --yes";
+        let start = format!("start {topic}");
+        stage.expect(EAST, &start, 0, "starting").await;
+        produce(&stage.east, TOPIC, 1);
+        stage.settle().await;
+        stage.kill(EAST).await;
+        stage.start(EAST).await;
+
+        stage.operate(EAST, &format!("recover {topic}")).await;
+        assert_eq!(log_of(&stage.east, TOPIC).committed().len(), 100);
+    });
+}
+
+#[test]
 fn deleting_the_new_topic_also_completes_the_undo_of_a_recreated_topic() {
     play(async |stage| {
         start_pair(stage).await;

@@ -215,6 +215,13 @@ impl Topic {
             TopicIdentity::Recreated { found, .. } if recorded == Some(found) => {
                 self.on_renewed(context, found, effects);
             }
+            // The known id is from an earlier turn. This mirror has already compared the new topic,
+            // and has stored that it differs.
+            TopicIdentity::Recreated { found, .. } if self.has_diverged_in(context, found) => {
+                self.entry.destination_topic_id = found;
+                self.last_copy = CopySighting::Same;
+                return ListedIdentity::Same;
+            }
             TopicIdentity::Deleted => {
                 let reason = "the destination topic was deleted while it was mirrored; to copy \
                               it from the beginning, run truemirror recover";
@@ -233,6 +240,11 @@ impl Topic {
             }
         }
         ListedIdentity::Other
+    }
+
+    fn has_diverged_in(&self, context: &Context, topic_id: TopicId) -> bool {
+        let mut divergences = self.states(context).filter_map(|value| value.divergence);
+        divergences.any(|divergence| divergence.differs_in(topic_id))
     }
 
     /// True if nothing was compared or copied since the whole topic was stopped. A source topic
