@@ -44,7 +44,10 @@ fn measured_loss(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Loss {
     }
     // For the other site's mirror, only that site's state topic says which topics it must mirror.
     // Until it is read, the list of topics is not reliable.
-    if !facts.is_local && !facts.states.is_loaded() {
+    // The same goes for a mirror without topics, because the other site may have failed over.
+    let lacks_other_site =
+        moving.is_empty() && facts.pair_states.is_some_and(|states| !states.is_loaded());
+    if lacks_other_site || (!facts.is_local && !facts.states.is_loaded()) {
         return Loss::unknown(Unknown::StatesUnread);
     }
 

@@ -20,7 +20,7 @@ mod failovers;
 mod kept_records;
 mod living_cluster;
 mod log_starts;
-mod lost_tail;
+mod lost_data;
 mod masks;
 mod migration;
 mod misplaced;

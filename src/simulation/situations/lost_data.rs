@@ -1,12 +1,12 @@
-//! Scenario test for the loss that `status` states after the standby has lost the end of its log.
+//! Scenario tests for the loss that `status` states after a cluster has lost data of its own.
 
 use serde_json::Value;
 use truemirror_domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId};
 use truemirror_wire::encode::{BatchOptions, encode_batch};
 
 use super::play;
-use super::stage::{log_of, produce};
-use super::table::{EAST, WEST, start_pair};
+use super::stage::{Stage, log_of, produce};
+use super::table::{EAST, WEST, lose_east_and_fail_over, start_pair};
 use crate::kafka::Kafka;
 
 const TOPIC: &str = "orders";
@@ -56,11 +56,30 @@ fn the_loss_includes_a_transaction_whose_commit_marker_the_standby_has_lost() {
         let records = |cluster| log_of(cluster, TOPIC).committed().len();
         assert_eq!(records(&stage.west) - records(&stage.east), 23);
 
-        let status = stage.run(EAST, "status --json").await;
-        let status: Value = serde_json::from_str(&status.stdout).unwrap();
-        let mut mirrors = status["mirrors"].as_array().unwrap().iter();
-        let into_east = mirrors.find(|mirror| mirror["mirror"] == "west-to-east");
-        let loss = &into_east.unwrap()["loss"];
+        let loss = loss_of_failover_to_east(stage).await;
         assert!(loss["most_records"].as_i64() >= Some(23), "{loss}");
     });
+}
+
+#[test]
+fn the_loss_is_unknown_if_the_site_that_may_have_failed_over_has_lost_its_state_topic() {
+    play(async |stage| {
+        start_pair(stage).await;
+        lose_east_and_fail_over(stage).await;
+        stage.kill(WEST).await;
+        stage.west.state().delete_topic("__mirror_state");
+        stage.east.start();
+
+        let loss = loss_of_failover_to_east(stage).await;
+        assert!(loss["most_records"].is_null(), "{loss}");
+    });
+}
+
+async fn loss_of_failover_to_east(stage: &Stage) -> Value {
+    let status = stage.run(EAST, "status --json").await;
+    let status: Value = serde_json::from_str(&status.stdout).unwrap();
+
+    let mut mirrors = status["mirrors"].as_array().unwrap().iter();
+    let into_east = mirrors.find(|mirror| mirror["mirror"] == "west-to-east");
+    into_east.unwrap()["loss"].clone()
 }
