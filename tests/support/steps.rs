@@ -135,6 +135,20 @@ pub async fn wait_in(daemon: &mut Daemon, topic: &str, index: i32, state: &str) 
         .await
 }
 
+/// Approves the repair of a topic, once it waits for an operator. A failover from a reachable
+/// cluster does not approve removing the records that this cluster receives afterwards.
+pub async fn approve_repair(daemon: &mut Daemon, mirror: &str, topic: &str) {
+    let what = format!("the repair of {topic} waits");
+    let waits = |status: &Value| status.to_string().contains("has approved their removal");
+    daemon.wait_until(&what, waits).await;
+
+    done(
+        daemon,
+        &["recover", "--mirror", mirror, "--topics", topic, "--yes"],
+    )
+    .await;
+}
+
 /// Stops a topic and says how long it took until all of its partitions were STOPPED.
 pub async fn stop_and_time(daemon: &mut Daemon, topic: &str, count: usize) -> Duration {
     let asked = Instant::now();

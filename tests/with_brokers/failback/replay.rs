@@ -28,7 +28,9 @@ use crate::support::proxy::{Action, Rule};
 use crate::support::security::{PASSWORD, secret_file};
 use crate::support::settings::Settings;
 use crate::support::status::wait_mirrored;
-use crate::support::steps::{arrives, end, end_of, produce, stop_and_time, wait_in};
+use crate::support::steps::{
+    approve_repair, arrives, end, end_of, produce, stop_and_time, wait_in,
+};
 
 const PRODUCE: i16 = 0;
 const ADD_PARTITIONS_TO_TXN: i16 = 24;
@@ -355,6 +357,7 @@ async fn replaying_rescued_records_keeps_a_keys_newer_value_or_reports_the_concu
         _ => line,
     });
     let mut back = Daemon::start(&Vec::from_iter(lines).join("\n"));
+    approve_repair(&mut back, "test-back", &topic).await;
     wait_mirrored(&mut back, &topic, 0).await;
     let file = back.config_file();
 

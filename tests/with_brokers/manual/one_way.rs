@@ -2,7 +2,7 @@
 //! with a one-way mirror, and with two mirrors that have separate configuration files.
 
 use super::page::Page;
-use super::terminal::{ACTION_NEEDED, CONFIG, Running, Terminal};
+use super::terminal::{ACTION_NEEDED, CONFIG, NOT_READY, Running, Terminal};
 use crate::failback::rescue::{only_at, rescue_topics, restored};
 use crate::support::daemon::config;
 use crate::support::kafka::unique;
@@ -67,7 +67,7 @@ fn with_free_listener(mut file: String) -> String {
 }
 
 /// Fails over, and then fails back while `east` has records that were never mirrored. `policy`
-/// edits the configuration of the reverse mirror. Returns the plan for that configuration.
+/// edits the configuration of the reverse mirror. Returns the preview of the repair.
 async fn fail_over_and_fail_back(lent: &LentPair, policy: impl FnOnce(String) -> String) -> String {
     let (east, west) = (lent.source, lent.destination);
     let FirstDirection {
@@ -84,12 +84,18 @@ async fn fail_over_and_fail_back(lent: &LentPair, policy: impl FnOnce(String) ->
 
     terminal.run(&page.step("reverse")).await;
     terminal.edit(REVERSE_CONFIG, |file| policy(with_free_listener(file)));
-    terminal.run(&page.step("check")).await;
-    let plan = terminal
-        .enter("truemirror plan --config west-to-east.toml")
+    // The 5 records have reached east after it responded to the failover, so they need approval.
+    terminal
+        .repeat(&page.step("check"), NOT_READY, "5 records exist only on")
         .await;
 
     let _reverse_mirror = terminal.start(&page.step("run").command, "east.log");
+    terminal
+        .wait_for("(truemirror status --config west-to-east.toml || true) | grep 'and approve the repair:'")
+        .await;
+    let preview = terminal
+        .enter("truemirror recover --config west-to-east.toml --mirror west-to-east --topics orders --yes")
+        .await;
     terminal
         .repeat(&page.step("status"), ACTION_NEEDED, "orders.diverged.")
         .await;
@@ -111,7 +117,7 @@ async fn fail_over_and_fail_back(lent: &LentPair, policy: impl FnOnce(String) ->
         .wait_for("truemirror switch --mirror east-to-west --all --dry-run")
         .await;
     terminal.confirm(&switch).await;
-    plan
+    preview
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,10 +149,10 @@ mod long {
 
         let truncating =
             |file: String| file.set("mirror.policy.on_divergence", "truncate") + &takeover;
-        let plan = Box::pin(fail_over_and_fail_back(&lent, truncating)).await;
+        let preview = Box::pin(fail_over_and_fail_back(&lent, truncating)).await;
         assert!(
-            plan.contains("will remove 5 records from offset 100"),
-            "{plan}"
+            preview.contains("partition 0: 5 records from offset 100 to 104"),
+            "{preview}"
         );
     }
 

@@ -27,7 +27,9 @@ use crate::support::security::{
 use crate::support::settings::Settings;
 use crate::support::shell::{admin_file, paste_as_super_user};
 use crate::support::status::{scaled, wait_mirrored};
-use crate::support::steps::{arrives, grow, produce, stop_and_time, wait_in, wait_mirroring};
+use crate::support::steps::{
+    approve_repair, arrives, grow, produce, stop_and_time, wait_in, wait_mirroring,
+};
 
 const TOPICS: usize = 3;
 const USERS: usize = 5;
@@ -189,6 +191,7 @@ async fn the_printed_grants_are_enough_for_mirroring_and_failback() {
     let (code, reversed) = offline("reverse", &file, &[]).await;
     assert_eq!(code, Some(0), "{reversed}");
     let mut back = Daemon::start(&reversed);
+    approve_repair(&mut back, "test-back", &topic).await;
     wait_mirrored(&mut back, &topic, 0).await;
     wait_offset(guarded, &group, &topic, 14).await;
     let saved = rescue_topics(guarded, &topic).await;
