@@ -7,12 +7,18 @@ mod long {
     use crate::manual::secured_pair::{CANARY, SecuredPair};
     use crate::manual::terminal::{NOT_READY, READY};
     use crate::support::groups::{commit, offset, wait_offset};
+    use crate::support::kafka::ConfigOf;
     use crate::support::producer::records;
     use crate::support::steps::{arrives, end_of, produce};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_topic_is_deleted_restored_and_recreated_as_the_guide_shows() {
         let pair = &mut SecuredPair::start().await;
+        // The test brokers have no retention limit, so every deletion would look like an accident.
+        let canary = ConfigOf::Topic(CANARY.to_owned());
+        let one_week = [("retention.ms", Some("604800000"))];
+        pair.east.kafka.alter_config(&canary, &one_week).await;
+
         Box::pin(set_up(pair)).await;
         let SecuredPair {
             east,
