@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::time::sleep;
 use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::cluster::{Cluster, PartitionMetadata};
 use truemirror_takeover::stuck_watermarks::{CHECK_PAUSE, WatermarkWatch};
 
 use crate::view::View;
@@ -25,7 +25,7 @@ pub(super) async fn watch_state_watermarks(view: View, cluster: Cluster, topic: 
         let leaders = cluster.leaders();
         let may_be_stuck = |partition: &TopicPartition| {
             let shown = leaders.partition(partition);
-            is_loading || shown.is_some_and(|shown| shown.isr.len() < shown.replicas.len())
+            is_loading || shown.is_some_and(PartitionMetadata::is_under_replicated)
         };
 
         let membership = Arc::clone(&view.group.membership().borrow());

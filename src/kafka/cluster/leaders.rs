@@ -38,6 +38,14 @@ pub struct PartitionMetadata {
     pub error: ErrorCode,
 }
 
+impl PartitionMetadata {
+    /// True if a replica is out of sync.
+    #[doc(hidden)]
+    pub fn is_under_replicated(&self) -> bool {
+        self.isr.len() < self.replicas.len()
+    }
+}
+
 /// One topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicMetadata {

@@ -29,7 +29,7 @@ use truemirror_domain::state_topic::turn::History;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_inventory::logs::{Copies, Originals, SourceOffsets, lacks_partition};
-use truemirror_kafka::cluster::{Cluster, Lane, Metadata};
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata, PartitionMetadata};
 use truemirror_kafka::offsets::OffsetKind::LogEnd;
 use truemirror_kafka::offsets::describe_producers;
 use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
@@ -223,7 +223,7 @@ impl LossMeter<'_> {
         let lacks_replica = |name: &TopicPartition| {
             let topic = self.destination_listing.topics.get(&name.topic);
             let listed = topic.and_then(|topic| topic.partitions.get(&name.partition));
-            listed.is_some_and(|listed| listed.isr.len() < listed.replicas.len())
+            listed.is_some_and(PartitionMetadata::is_under_replicated)
         };
         let copy_ends: BTreeMap<_, _> = pairs
             .iter()

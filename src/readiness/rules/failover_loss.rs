@@ -11,7 +11,7 @@ use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::ClusterFacts;
-use truemirror_kafka::cluster::TopicMetadata;
+use truemirror_kafka::cluster::{PartitionMetadata, TopicMetadata};
 
 use super::topic_findings::selected_only_there;
 use crate::facts::mirror::MirrorFacts;
@@ -74,7 +74,7 @@ fn awaits_replica(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> bool {
     let listed = topic.and_then(|topic| topic.partitions.get(&partition.partition));
     let log = facts.details.originals.known().get(partition);
 
-    listed.is_some_and(|listed| listed.isr.len() < listed.replicas.len())
+    listed.is_some_and(PartitionMetadata::is_under_replicated)
         && log.is_some_and(|log| log.log_end > log.high_watermark)
 }
 
