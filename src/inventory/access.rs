@@ -12,7 +12,7 @@ use truemirror_kafka::admin::AdminError;
 use truemirror_kafka::admin::acls::describe_acls;
 use truemirror_kafka::admin::quotas::describe_scram_users;
 use truemirror_kafka::cluster::{Cluster, Lane};
-use truemirror_kafka::network::connection::RequestError;
+use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_wire::error_code::ErrorCode;
 
 /// The ACLs and users of a cluster.
@@ -24,29 +24,10 @@ pub struct Access {
 }
 
 pub(crate) async fn read_access(cluster: &Cluster) -> Result<Access, Unread> {
-    if cluster.tools().has_iam() {
-        return Err(Unread::Blocked(
-            "its permissions come from IAM policies".to_owned(),
-        ));
-    }
+    let acls = read_acls(cluster).await?;
 
-    let connection = cluster.any(Lane::Control).await;
-    let connection = connection.map_err(|error| Unread::Unreachable(chain(&error).to_string()))?;
+    let connection = connect(cluster).await?;
     let request_timeout = cluster.options().request_timeout;
-
-    let acls = match describe_acls(&connection, request_timeout).await {
-        Ok(acls) => Some(acls),
-        Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => None,
-        Err(error) if error.is_unsupported() => {
-            let cause = "its brokers do not support ACL requests";
-            return Err(Unread::Incomplete(cause.to_owned()));
-        }
-        Err(error) if error.code().is_some() => {
-            return Err(Unread::Blocked(chain(&error).to_string()));
-        }
-        Err(error) => return Err(Unread::Unreachable(chain(&error).to_string())),
-    };
-
     let users = match describe_scram_users(&connection, request_timeout).await {
         Ok(users) => Some(users),
         // Before Kafka 3.5, KRaft brokers support neither this request nor SCRAM users.
@@ -54,4 +35,35 @@ pub(crate) async fn read_access(cluster: &Cluster) -> Result<Access, Unread> {
         Err(_) => None,
     };
     Ok(Access { acls, users })
+}
+
+/// `None` without an authorizer. `Unread::Blocked` means that truemirror may not list the ACLs.
+pub(crate) async fn read_acls(cluster: &Cluster) -> Result<Option<BTreeSet<AclRule>>, Unread> {
+    if cluster.tools().has_iam() {
+        return Err(Unread::Blocked(
+            "its permissions come from IAM policies".to_owned(),
+        ));
+    }
+
+    let connection = connect(cluster).await?;
+    let error = match describe_acls(&connection, cluster.options().request_timeout).await {
+        Ok(acls) => return Ok(Some(acls)),
+        Err(error) => error,
+    };
+
+    let cause = chain(&error).to_string();
+    match error.code() {
+        Some(ErrorCode::SECURITY_DISABLED) => Ok(None),
+        _ if error.is_unsupported() => Err(Unread::Incomplete(
+            "its brokers do not support ACL requests".to_owned(),
+        )),
+        Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => Err(Unread::Blocked(cause)),
+        Some(_) => Err(Unread::Incomplete(cause)),
+        None => Err(Unread::Unreachable(cause)),
+    }
+}
+
+async fn connect(cluster: &Cluster) -> Result<Connection, Unread> {
+    let connection = cluster.any(Lane::Control).await;
+    connection.map_err(|error| Unread::Unreachable(chain(&error).to_string()))
 }

@@ -24,7 +24,7 @@ use truemirror_kafka::consumer_groups::listing::hidden_scopes;
 use truemirror_kafka::membership::described::describe_members;
 use truemirror_wire::error_code::ErrorCode;
 
-use super::access::read_access;
+use super::access::{read_access, read_acls};
 use super::facts::ClusterFacts;
 
 /// A topic, and the name of one of its configs.
@@ -230,6 +230,11 @@ impl ClusterReader<'_> {
             .iter()
             .map(|config| (config.clone(), number_of(config)))
             .collect()
+    }
+
+    /// All ACLs; `None` without an authorizer. `Unread::Blocked` if truemirror may not list them.
+    pub async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, Unread> {
+        self.in_time(read_acls(self.cluster)).await?
     }
 
     /// The settings of one broker.

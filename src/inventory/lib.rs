@@ -12,6 +12,7 @@ mod facts;
 mod groups;
 mod listed;
 pub mod logs;
+mod permissions;
 pub mod recreation;
 mod states;
 
@@ -21,3 +22,4 @@ pub use self::endpoint::Endpoint;
 pub use self::facts::ClusterFacts;
 pub use self::groups::{GroupState, Groups};
 pub use self::listed::Listed;
+pub use self::permissions::{Authorized, OwnPermissions};

@@ -189,10 +189,11 @@ pub(super) async fn describe(
     let configs = configs.map_err(|error| {
         let retriable = TakeoverError::retriable(CONTEXT, &error);
         match error.code() {
-            Some(_) => {
+            Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                 let remedy = cluster.tools().remedy(&["DescribeConfigs"], &["--cluster"]);
                 TakeoverError::Refused(format!("{retriable}; {remedy}"))
             }
+            Some(_) => TakeoverError::Refused(retriable.to_string()),
             None => retriable,
         }
     })?;

@@ -37,7 +37,7 @@ impl Controllers {
         TakeoverError::Refused(format!(
             "the controllers denied {request}: grant ClusterAction on the cluster to the user of \
              [destination.takeover.security]: {}",
-            self.tools.grant(&["ClusterAction"], &["--cluster"])
+            self.tools.grant_denied(&["ClusterAction"], &["--cluster"])
         ))
     }
 

@@ -20,6 +20,11 @@ pub(super) fn labelled(label: &str, text: &str) -> String {
 }
 
 fn wrapped(line: &str) -> Vec<String> {
+    // The rest of a wrapped shell comment would be a command.
+    if line.starts_with("# ") {
+        return vec![line.to_owned()];
+    }
+
     let mut lines: Vec<String> = Vec::new();
     for word in unbreakable_parts(line) {
         match lines.last_mut() {
@@ -53,6 +58,12 @@ fn unbreakable_parts(mut line: &str) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_command_in_a_comment_stays_on_the_line_of_its_comment_sign() {
+        let comment = format!("# kafka-acls.sh --add --topic {}", "t".repeat(TEXT_WIDTH));
+        assert_eq!(wrapped(&comment), [comment]);
+    }
 
     #[test]
     fn prose_is_wrapped_and_a_command_is_not() {

@@ -22,8 +22,11 @@ const PROGRAM = "truemirror (?:check|delete|describe|failover|finish|pause|plan|
 const ARGUMENT = ` (?:${SWITCH}|(?!${SWITCH})--[a-z-]+ (?!--)${VALUE}|--(?:entity-name|group|topic) (?=--)${VALUE}|abort)`;
 /** A command that does not fit up to its end stays text, because a part of a command has another effect. */
 const END = "(?=[.,:;)]*(?:$|\\s))(?![.,:]* --)";
-/** Reasons show keys and values of records in double quotes. The first alternative skips them: a producer must not offer commands. */
-const COMMAND = new RegExp(`"(?:[^"\\\\]|\\\\.)*"|(?<![\\w-])((?:${PROGRAM})(?:${ARGUMENT})*)${END}`, "gu");
+/**
+ * Reasons show keys and values of records in double quotes. The first alternative skips them: a producer must not offer commands.
+ * The second skips shell comments, whose commands are not safe to run yet.
+ */
+const COMMAND = new RegExp(`"(?:[^"\\\\]|\\\\.)*"|^# .*|(?<![\\w-])((?:${PROGRAM})(?:${ARGUMENT})*)${END}`, "gmu");
 
 /** Splits a text. The parts with odd indexes are commands. */
 function split(text) {

@@ -10,19 +10,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka_protocol::messages::DescribeTransactionsRequest;
-use truemirror_domain::access::acls::{AclRule, PatternType, ResourceType};
+use truemirror_domain::access::acls::{AclRule, ResourceType};
 use truemirror_domain::access::authorizer::Acls;
 use truemirror_domain::topics::read_only::denied_of_cluster;
-use truemirror_wire::api::admin::text;
-use truemirror_wire::error_code::ErrorCode;
 
 use super::acls::may_describe_group;
 use super::describe_cluster;
 use super::errors::AdminError;
-use super::permissions::{Visibility, visibility};
+use super::permissions::{Visibility, may_describe_transactional_id, visibility};
 use crate::cluster::Cluster;
-use crate::cluster::tools::{PREFIXED, Tools};
+use crate::cluster::grants::{AclResource, Grant, Guarded, Kind};
+use crate::cluster::tools::Tools;
 use crate::network::connection::Connection;
 
 /// A name that no resource has, and that is unlikely to begin with the prefix of an ACL.
@@ -60,13 +58,6 @@ impl AccessProbe<'_> {
         })
     }
 
-    /// True if the cluster denies Describe on a topic name that no ACL mentions. In that case the
-    /// cluster is closed, or an ACL for all topics exists. Either way, clients already need an ACL
-    /// for every topic, so a further ACL locks nobody out. The check needs no permission.
-    pub async fn hides_unnamed_topics(&self) -> Result<bool, AdminError> {
-        self.hides_any(&[self.unused_topic()]).await
-    }
-
     async fn may_use_unguarded_resource(&self, acls: &Acls) -> Result<Option<bool>, AdminError> {
         if !acls.guards(ResourceType::Group, UNUSED_NAME) {
             let group = UNUSED_NAME.into();
@@ -74,19 +65,13 @@ impl AccessProbe<'_> {
             return Ok(Some(is_allowed));
         }
         if !acls.guards(ResourceType::Topic, &self.unused_topic()) {
-            return Ok(Some(!self.hides_unnamed_topics().await?));
+            return Ok(Some(!self.hides_any(&[self.unused_topic()]).await?));
         }
 
-        let has_api = self.connection.version_of::<DescribeTransactionsRequest>();
-        if acls.guards(ResourceType::TransactionalId, UNUSED_NAME) || has_api.is_err() {
+        if acls.guards(ResourceType::TransactionalId, UNUSED_NAME) {
             return Ok(None);
         }
-        let request =
-            DescribeTransactionsRequest::default().with_transactional_ids(vec![text(UNUSED_NAME)]);
-        let response = self.connection.call(&request, self.timeout).await?;
-        Ok(response.transaction_states.first().map(|state| {
-            ErrorCode(state.error_code) != ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        }))
+        Ok(may_describe_transactional_id(self.connection, UNUSED_NAME, self.timeout).await?)
     }
 
     /// True if the broker denies truemirror an operation on the cluster, or hides a topic that has
@@ -113,23 +98,18 @@ impl AccessProbe<'_> {
     }
 }
 
-/// Advice on what to grant before `rules` become the first ACLs on their resources. Each printed
-/// command names at most `most_names` resources.
+/// Advice on what to grant before `rules` become the first ACLs on their resources. It names at most
+/// `most_names` resources of each type.
 pub fn first_acl_advice(tools: &Tools, rules: &BTreeSet<AclRule>, most_names: usize) -> String {
-    let mut by_command: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
+    let mut by_kind: BTreeMap<Kind, BTreeSet<AclResource>> = BTreeMap::new();
     let mut has_other_resources = false;
     for rule in rules {
-        let flag = match rule.resource_type {
-            ResourceType::Topic => "--topic",
-            ResourceType::Group => "--group",
-            ResourceType::TransactionalId => "--transactional-id",
-            ResourceType::Cluster | ResourceType::DelegationToken | ResourceType::User => {
-                has_other_resources = true;
-                continue;
+        match tools.resource_of(rule) {
+            Some(resource) if resource.kind != Kind::Cluster => {
+                by_kind.entry(resource.kind).or_default().insert(resource);
             }
-        };
-        let names = by_command.entry((flag, rule.pattern_type)).or_default();
-        names.insert(&rule.resource_name);
+            _ => has_other_resources = true,
+        }
     }
 
     let mut lines = Vec::new();
@@ -140,20 +120,17 @@ pub fn first_acl_advice(tools: &Tools, rules: &BTreeSet<AclRule>, most_names: us
                 .to_owned(),
         );
     }
-    if !by_command.is_empty() {
+    if !by_kind.is_empty() {
         lines.push(format!(
             "first grant access to the clients that already use these resources on {}, and then \
-             to truemirror, which keeps the access that it has now:",
+             to truemirror",
             tools.name()
         ));
     }
-    for ((flag, pattern_type), names) in by_command {
-        let names = names.into_iter().take(most_names);
-        let mut resources: Vec<&str> = names.flat_map(|name| [flag, name]).collect();
-        if pattern_type == PatternType::Prefixed {
-            resources.extend(PREFIXED);
-        }
-        lines.push(tools.grant(&["All"], &resources));
-    }
+
+    let resources = by_kind.into_values();
+    let resources = resources.flat_map(|of_kind| of_kind.into_iter().take(most_names));
+    let grant = Grant::new(&["All"], resources);
+    lines.extend(tools.grant_lines(&[grant], &Guarded::default()));
     lines.join("\n")
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{DescribeTransactionsRequest, MetadataRequest};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::api::groups::FindCoordinatorRequest;
 use truemirror_wire::error_code::ErrorCode;
@@ -27,6 +27,11 @@ impl Operation {
     const fn new(name: &'static str, code: u32) -> Self {
         Self { name, code }
     }
+
+    /// Its bit among the allowed operations.
+    pub const fn bit(self) -> i32 {
+        1 << self.code
+    }
 }
 
 pub const READ: Operation = Operation::new("Read", 3);
@@ -39,6 +44,20 @@ pub const CLUSTER_ACTION: Operation = Operation::new("ClusterAction", 9);
 pub const DESCRIBE_CONFIGS: Operation = Operation::new("DescribeConfigs", 10);
 pub const ALTER_CONFIGS: Operation = Operation::new("AlterConfigs", 11);
 pub const IDEMPOTENT_WRITE: Operation = Operation::new("IdempotentWrite", 12);
+
+/// All of the above, in the order in which commands list them.
+pub const OPERATIONS: [Operation; 10] = [
+    CREATE,
+    WRITE,
+    READ,
+    DELETE,
+    DESCRIBE,
+    ALTER,
+    CLUSTER_ACTION,
+    ALTER_CONFIGS,
+    DESCRIBE_CONFIGS,
+    IDEMPOTENT_WRITE,
+];
 
 /// The operations that a mirror needs on a topic of its source.
 pub const ORIGINAL: &[Operation] = &[READ, DESCRIBE, DESCRIBE_CONFIGS];
@@ -56,8 +75,11 @@ pub const COPY: &[Operation] = &[
     DESCRIBE_CONFIGS,
 ];
 
+/// The operations that a process needs on the state topic of its destination.
+pub const OWN_STATE_TOPIC: &[Operation] = &[CREATE, WRITE, READ, DESCRIBE, DESCRIBE_CONFIGS];
+
 /// The value that a broker sends instead of the authorized operations if it does not reveal them.
-const NOT_SHOWN: i32 = i32::MIN;
+pub const NOT_SHOWN: i32 = i32::MIN;
 
 /// The number of topics per request.
 const AT_ONCE: usize = 500;
@@ -124,6 +146,25 @@ pub async fn visibility(
         }
     }
     Ok(answers)
+}
+
+/// Whether we may describe a transactional ID, which need not exist. `None` if the broker does not
+/// say, as before Kafka 3.0.
+pub async fn may_describe_transactional_id(
+    connection: &Connection,
+    id: &str,
+    timeout: Duration,
+) -> Result<Option<bool>, RequestError> {
+    let version = connection.version_of::<DescribeTransactionsRequest>();
+    if version.is_err() {
+        return Ok(None);
+    }
+
+    let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text(id)]);
+    let response = connection.call(&request, timeout).await?;
+    Ok(response.transaction_states.first().map(|state| {
+        ErrorCode(state.error_code) != ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    }))
 }
 
 /// Asks for these topics by name, and creates none.

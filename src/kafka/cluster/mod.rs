@@ -13,6 +13,7 @@ pub mod contact;
 pub(crate) mod coordinators;
 mod error;
 mod finished_ranges;
+pub mod grants;
 pub mod leaders;
 mod options;
 pub mod tools;

@@ -1,18 +1,13 @@
 //! Formats commands for Kafka's command-line tools, such as `kafka-acls.sh`, that an operator can
-//! paste into a shell. Error messages use them as remedies, mostly to grant a missing permission.
-//! truemirror never runs them.
+//! paste into a shell. Error messages use them as remedies, and truemirror never runs them.
+//! `grants` has those that grant a permission.
 
 use truemirror_domain::gate::Clearance;
 use truemirror_domain::side::Side;
-use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::TopicPartition;
 
 use crate::cluster::{Cluster, ClusterOptions};
 use crate::network::dial::Secured;
-
-/// A placeholder for a principal that only the broker knows. The shell rejects the command until
-/// the variable is set.
-const UNKNOWN_PRINCIPAL: &str = "\"User:${KAFKA_USER:?}\"";
 
 /// The last arguments of a grant whose names are prefixes.
 pub const PREFIXED: [&str; 2] = ["--resource-pattern-type", "prefixed"];
@@ -128,15 +123,6 @@ impl Tools {
         self.login.view.prefix().at_source(name)
     }
 
-    /// Disables the translation of topic names, for callers that already have the cluster's own
-    /// names.
-    pub fn without_prefix(self) -> Self {
-        Self {
-            login: self.login.with_prefix(&TopicPrefix::default()),
-            ..self
-        }
-    }
-
     /// The start of a command: the tool and its connection to the cluster.
     pub fn command(&self, tool: &str) -> String {
         let start = format!("{tool} --bootstrap-server {}", quoted(&self.server));
@@ -144,51 +130,6 @@ impl Tools {
             Some(file) => format!("{start} --command-config {}", quoted(file)),
             None => start,
         }
-    }
-
-    /// The command that grants operations; `resources` are its arguments, `--cluster`, or `--topic`
-    /// or `--group` and a name. With IAM no command does that, so the result is an instruction in
-    /// words.
-    pub fn grant(&self, operations: &[&str], resources: &[&str]) -> String {
-        let resources = &self.with_own_topic_names(resources);
-        if self.has_iam() {
-            let operations = operations.join(", ");
-            let resources = in_words(resources);
-            return format!("allow {operations} on {resources} in the IAM policy");
-        }
-
-        let principal = self.own_principal();
-        let principal =
-            principal.map_or_else(|| UNKNOWN_PRINCIPAL.to_owned(), |name| quoted(&name));
-        let command = self.command("kafka-acls.sh");
-        let mut words = vec![format!("{command} --add --allow-principal {principal}")];
-        words.extend(operations.iter().map(|name| format!("--operation {name}")));
-        words.extend(resources.iter().map(|word| quoted(word)));
-        words.join(" ")
-    }
-
-    /// The arguments, with each name after `--topic` translated to its name on this cluster.
-    fn with_own_topic_names<'w>(&self, arguments: &[&'w str]) -> Vec<&'w str> {
-        let mut translated = Vec::new();
-        let mut previous = "";
-        for &word in arguments {
-            let is_topic = previous == "--topic";
-            translated.push(if is_topic { self.topic(word) } else { word });
-            previous = word;
-        }
-        translated
-    }
-
-    /// The command that grants operations on several resources. `kind` is `--topic` or `--group`.
-    pub fn grant_each(&self, operations: &[&str], kind: &str, names: &[impl AsRef<str>]) -> String {
-        let resources = names.iter().flat_map(|name| [kind, name.as_ref()]);
-        self.grant(operations, &resources.collect::<Vec<_>>())
-    }
-
-    /// The end of a message about a missing permission.
-    pub fn remedy(&self, operations: &[&str], resources: &[&str]) -> String {
-        let command = self.grant(operations, resources);
-        format!("grant it on {}: {command}", self.name)
     }
 
     /// The command about the configs of a topic. `action` is `--describe` or `--alter`.
@@ -258,24 +199,6 @@ pub fn admin_file(cluster_name: Option<&str>, server: &str) -> String {
     }
 }
 
-/// Describes in words the resources that these arguments of `kafka-acls.sh` name. A prefix ends
-/// with `*`, as in an IAM policy.
-fn in_words(resources: &[&str]) -> String {
-    let (pairs, ending) = match resources.strip_suffix(&PREFIXED) {
-        Some(pairs) => (pairs, "*"),
-        None => (resources, ""),
-    };
-
-    let named = pairs.chunks(2).map(|pair| match pair {
-        [kind, name] => {
-            let name = in_prose(&format!("{name}{ending}"));
-            format!("{} {name}", kind.trim_start_matches('-'))
-        }
-        _ => "the cluster".to_owned(),
-    });
-    named.collect::<Vec<_>>().join(", ")
-}
-
 /// Formats a name for use in a message. truemirror's status page recognizes commands in messages
 /// and offers them to the operator, and any client can choose the name of its group. So a name that
 /// could pass for a command is put in double quotes, because the page never treats quoted text as a
@@ -309,42 +232,7 @@ pub fn quoted(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use truemirror_config::Security;
-
     use super::*;
-
-    fn tools(server: &str, keys: &str) -> Tools {
-        let security = Security::parse("f", keys).unwrap();
-        Tools::new(&ClusterOptions {
-            secured: Secured::for_command(&security, "source", Duration::from_secs(1)),
-            ..ClusterOptions::new(Side::Source, vec![server.to_owned()])
-        })
-    }
-
-    #[test]
-    fn commands_name_our_principal() {
-        assert_eq!(
-            tools("b:9092", "").grant(&["Read", "Write"], &["--topic", "t"]),
-            "kafka-acls.sh --bootstrap-server b:9092 --add --allow-principal User:ANONYMOUS \
-             --operation Read --operation Write --topic t"
-        );
-        let login =
-            "protocol = \"SASL_PLAINTEXT\"\nusername = \"o'hara at work\"\npassword_env = \"P\"";
-        assert_eq!(
-            tools("b:9092", login).grant(&["Alter"], &["--cluster"]),
-            r"kafka-acls.sh --bootstrap-server b:9092 --command-config admin-b-9092.properties --add --allow-principal 'User:o'\''hara at work' --operation Alter --cluster"
-        );
-        let token = "protocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \
-                     \"OAUTHBEARER\"\noauth_token_file = \"t\"";
-        assert_eq!(
-            tools("[::1]:9092", token).grant(&["Read"], &["--group", "*"]),
-            "kafka-acls.sh --bootstrap-server '[::1]:9092' --command-config \
-             admin---1-9092.properties --add --allow-principal \"User:${KAFKA_USER:?}\" \
-             --operation Read --group '*'"
-        );
-    }
 
     #[test]
     fn a_name_in_a_message_cannot_pass_for_a_command() {
@@ -367,23 +255,6 @@ mod tests {
             ("a\u{15}b'\n", r"$'a\025b\047\012'"),
         ] {
             assert_eq!(quoted(word), wanted);
-        }
-    }
-
-    #[test]
-    fn with_iam_a_grant_is_an_instruction_to_change_the_policy() {
-        let iam =
-            "protocol = \"SASL_SSL\"\nsasl_mechanism = \"OAUTHBEARER\"\noauth_provider = \"aws\"";
-        let tools = tools("b:9098", iam);
-        for (resources, wanted) in [
-            (vec!["--cluster"], "the cluster"),
-            (vec!["--group", "g", "--group", "h"], "group g, group h"),
-            ([["--topic", "p-"], PREFIXED].concat(), "topic p-*"),
-        ] {
-            assert_eq!(
-                tools.grant(&["Describe", "Alter"], &resources),
-                format!("allow Describe, Alter on {wanted} in the IAM policy")
-            );
         }
     }
 }

@@ -67,7 +67,7 @@ pub(crate) fn failed(
             if ErrorCode(*code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED =>
         {
             let tools = cx.parts.destination.tools();
-            let command = tools.grant(&["Alter"], &["--cluster"]);
+            let command = tools.grant_denied(&["Alter"], &["--cluster"]);
             (
                 "fill",
                 Reason::new(Code::ControlRecordsDenied, format!("{reason}: {command}")),

@@ -2,14 +2,17 @@
 //! destination, such as `transaction.max.timeout.ms`, and could break clients after they move.
 //! `domain::broker_limits` does the comparison.
 
+use truemirror_config::Scope;
 use truemirror_domain::broker_limits::{REMEDY, stricter_settings};
 use truemirror_domain::side::BySide;
 use truemirror_domain::topics::desired::Values;
 use truemirror_kafka::admin::effective;
+use truemirror_kafka::admin::permissions::DESCRIBE_CONFIGS;
+use truemirror_kafka::cluster::grants::Kind;
 
 use super::report::CheckReport;
+use crate::survey::MirrorClusters;
 use crate::survey::topics::{MirrorTopics, to_be_copied};
-use crate::survey::{MirrorClusters, Remedy};
 
 const CHECK: &str = "broker settings";
 
@@ -29,8 +32,10 @@ pub(super) async fn check(
         match connected.reader().broker_configs().await {
             Ok(shown) => configs[connected.cluster.side()] = effective(&shown),
             Err(cause) => {
-                let remedy = Remedy::grant(&connected.tools, &["DescribeConfigs"], &["--cluster"])
-                    .or("compare limits such as transaction.max.timeout.ms manually");
+                let grant =
+                    connected.missing_grant(&[DESCRIBE_CONFIGS], Kind::Cluster, &[Scope::All]);
+                let grant = grant.await.ok().flatten().unwrap_or_default();
+                let remedy = grant.or("compare limits such as transaction.max.timeout.ms manually");
                 return report.warn(CHECK, label, format!("not compared: {cause}"), remedy);
             }
         }

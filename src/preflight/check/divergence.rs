@@ -5,14 +5,19 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::access::authorizer::Decision;
 use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_domain::seen::Unread;
+use truemirror_domain::side::Side;
 use truemirror_domain::topics::rescue::{rescue_prefix, rescue_topic};
 use truemirror_kafka::admin::broker_settings::broker_settings;
+use truemirror_kafka::cluster::grants::{Kind, with_flag};
 use truemirror_kafka::cluster::tools::PREFIXED;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_removal::may_create;
 
-use super::permissions::{CREATE, Operation, READ, WRITE, allowed, missing};
+use super::grants::{Resource, When, required};
+use super::permissions::{CREATE, Operation, operation_names};
 use super::report::{CheckReport, some};
 use crate::survey::topics::MirrorTopics;
 use crate::survey::{MirrorClusters, Remedy};
@@ -30,12 +35,21 @@ pub(super) async fn check(
         return;
     };
 
+    let mut outcome = Ok(());
     if policy.on_divergence == OnDivergence::Recreate {
         check_deletion(clusters, report).await;
-        check_recreation(&connection, clusters, planned, report).await;
+        outcome = check_recreation(&connection, clusters, planned, report).await;
     }
     if policy.on_divergence != OnDivergence::Fail && policy.rescue {
-        check_rescue_topics(&connection, clusters, planned, report).await;
+        outcome = outcome.and(check_rescue_topics(&connection, clusters, planned, report).await);
+    }
+    if let Err(cause) = outcome {
+        report.warn(
+            WHAT,
+            &clusters.mirror.name,
+            cause.to_string(),
+            "check again",
+        );
     }
 }
 
@@ -61,16 +75,16 @@ async fn check_recreation(
     clusters: &MirrorClusters<'_>,
     planned: &MirrorTopics,
     report: &mut CheckReport,
-) {
+) -> Result<(), Unread> {
     let destination = clusters.destination;
     let existing: Vec<_> = planned
         .keys()
         .filter(|name| destination.listing.topics.contains_key(*name))
         .cloned()
         .collect();
-    let lacking = topics_without_permissions(connection, clusters, &existing, &[]).await;
+    let lacking = topics_without_permissions(connection, clusters, &existing, &[CREATE]).await?;
     if lacking.is_empty() {
-        return;
+        return Ok(());
     }
 
     let found = format!(
@@ -78,8 +92,9 @@ async fn check_recreation(
         some(&lacking)
     );
     let tools = &destination.tools;
-    let remedy = Remedy::with_grant(tools, tools.grant_each(&["Create"], "--topic", &lacking));
+    let remedy = Remedy::grant(tools, &[CREATE.name], &with_flag("--topic", &lacking));
     report.fail(WHAT, &clusters.mirror.name, found, remedy);
+    Ok(())
 }
 
 async fn check_rescue_topics(
@@ -87,9 +102,10 @@ async fn check_rescue_topics(
     clusters: &MirrorClusters<'_>,
     planned: &MirrorTopics,
     report: &mut CheckReport,
-) {
+) -> Result<(), Unread> {
+    let needed = required(When::Rescue, Resource::RescueTopics, Side::Destination);
     let examples: Vec<_> = planned.keys().map(|name| rescue_topic(name, 0)).collect();
-    let lacking = topics_without_permissions(connection, clusters, &examples, &[WRITE, READ]).await;
+    let lacking = topics_without_permissions(connection, clusters, &examples, &needed).await?;
     let prefixes: Vec<String> = planned
         .keys()
         .zip(&examples)
@@ -97,7 +113,7 @@ async fn check_rescue_topics(
         .map(|(topic, _)| rescue_prefix(topic))
         .collect();
     if prefixes.is_empty() {
-        return;
+        return Ok(());
     }
 
     let found = format!(
@@ -106,34 +122,34 @@ async fn check_rescue_topics(
         some(&prefixes),
         clusters.destination.name()
     );
-    let topics = prefixes
-        .iter()
-        .flat_map(|prefix| ["--topic", prefix.as_str()]);
-    let resources: Vec<&str> = topics.chain(PREFIXED).collect();
-    let operations = ["Create", "Write", "Read"];
-    let remedy = Remedy::grant(&clusters.destination.tools, &operations, &resources);
+    let resources = [with_flag("--topic", &prefixes), PREFIXED.to_vec()].concat();
+    let tools = &clusters.destination.tools;
+    let remedy = Remedy::grant(tools, &operation_names(&needed), &resources);
     report.warn(WHAT, &clusters.mirror.name, found, remedy);
+    Ok(())
 }
 
-/// The topics that truemirror may not create, or on which it lacks one of `operations`.
+/// The topics on which the destination denies one of `operations`.
 async fn topics_without_permissions(
     connection: &Connection,
     clusters: &MirrorClusters<'_>,
     topics: &[Arc<str>],
     operations: &[Operation],
-) -> Vec<Arc<str>> {
-    let timeout = clusters.destination.time_limit;
-    let permissions = allowed(connection, topics, timeout).await;
+) -> Result<Vec<Arc<str>>, Unread> {
+    let destination = clusters.destination;
+    let answers = destination.permissions.on(Kind::Topic, topics).await?;
 
     let mut lacking = Vec::new();
-    for (name, bits) in permissions.unwrap_or_default() {
-        // Create on the cluster is also enough, but a topic's authorized operations do not show it.
-        let lacks = !missing(bits, operations).is_empty()
-            || (!missing(bits, &[CREATE]).is_empty()
-                && may_create(connection, &name, timeout).await == Ok(false));
+    for (name, authorized) in topics.iter().zip(answers) {
+        let lacks = match authorized.with(Decision::Denied, operations).as_slice() {
+            [] => false,
+            // Create on the cluster is also enough, but a topic's operations do not show it.
+            [CREATE] => may_create(connection, name, destination.time_limit).await != Ok(true),
+            _ => true,
+        };
         if lacks {
-            lacking.push(name);
+            lacking.push(Arc::clone(name));
         }
     }
-    lacking
+    Ok(lacking)
 }

@@ -9,22 +9,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_config::Scope;
+use truemirror_domain::access::authorizer::Decision;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::groups::{GroupKind, group_kind};
 use truemirror_domain::topics::desired::Values;
 use truemirror_kafka::admin::Refusal;
+use truemirror_kafka::cluster::grants::{Kind, with_flag};
 use truemirror_kafka::consumer_groups::configs::{
     GroupConfigs, denied_to_alter, find_group_configs, read_group_configs,
 };
-use truemirror_kafka::consumer_groups::listing::hidden_scopes;
 use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
 use truemirror_terminal::output::counted;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::cause::RowCause;
-use super::grants::{Kind, Permissions};
 use super::missing_permissions;
-use super::permissions::{DESCRIBE, missing};
+use super::permissions::DESCRIBE;
 use super::report::{CheckReport, some};
 use crate::survey::{Connected, MirrorClusters, Remedy};
 
@@ -111,8 +111,7 @@ async fn configs(
             connected.name(),
             some(groups)
         );
-        let command = connected.tools.grant_each(operations, "--group", groups);
-        let remedy = Remedy::with_grant(&connected.tools, command);
+        let remedy = Remedy::grant(&connected.tools, operations, &with_flag("--group", groups));
         report.warn(CONFIGS, label, found, remedy);
     };
 
@@ -191,37 +190,24 @@ async fn check_visible(
         count => format!("{count} groups match: {}", some(groups)),
     };
 
-    let hidden = unlisted_scopes(
-        source,
-        Scope::of_all(&clusters.mirror.groups.filter.include),
-    )
-    .await;
-    if hidden.is_empty() {
+    let on_cluster = source.permissions.on_cluster().await;
+    if on_cluster.is_ok_and(|authorized| authorized.decision(DESCRIBE) == Decision::Allowed) {
         return report.ok(CHECK, label, found);
     }
 
-    let mut permissions = Permissions::default();
-    permissions.add(Kind::Group, &hidden, &[DESCRIBE]);
-    let commands = permissions.commands(&source.tools);
-    report.fail(
-        CHECK,
-        label,
-        format!(
-            "{found}; truemirror sees only groups for which it has Describe, so a switch is \
-             blocked until you grant it or narrow mirror.groups.include"
-        ),
-        Remedy::with_grant(&source.tools, commands.join("; ")),
-    );
-}
-
-/// Returns those of `scopes` (group names or prefixes) for which the source may be hiding groups
-/// from truemirror.
-async fn unlisted_scopes(source: &Connected, scopes: Vec<Scope>) -> Vec<Scope> {
-    let permissions = source.permissions().await;
-    if permissions.is_ok_and(|permissions| missing(permissions, &[DESCRIBE]).is_empty()) {
-        return Vec::new();
+    let scopes = Scope::of_all(&clusters.mirror.groups.filter.include);
+    match source
+        .missing_grant(&[DESCRIBE], Kind::Group, &scopes)
+        .await
+    {
+        Ok(None) => report.ok(CHECK, label, found),
+        Ok(Some(grant)) => {
+            let found = format!(
+                "{found}; truemirror sees only groups for which it has Describe, so a switch is \
+                 blocked until you grant it or narrow mirror.groups.include"
+            );
+            report.fail(CHECK, label, found, grant);
+        }
+        Err(cause) => report.fail(CHECK, label, format!("{found}; {cause}"), "check again"),
     }
-
-    let probed = hidden_scopes(&source.cluster, scopes.clone(), source.time_limit).await;
-    probed.unwrap_or(scopes)
 }

@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 use std::slice::from_ref;
 use std::sync::Arc;
 
+use truemirror_domain::access::authorizer::Decision;
 use truemirror_kafka::admin::permissions::{
-    ALTER, CREATE, DESCRIBE_CONFIGS, Operation, WRITE, lacks, operation_names,
+    ALTER, CREATE, DESCRIBE_CONFIGS, Operation, WRITE, operation_names,
 };
+use truemirror_kafka::cluster::grants::{Kind, with_flag};
 
 use super::DESTINATION;
 use super::cause::{RowCause, RowFinding};
-use super::grants::{Kind, Resource, When, allowed_operations, required};
+use super::grants::{Resource, When, required};
 use super::report::{CheckReport, some};
 use crate::survey::topics::{MirrorTopics, TopicPlan};
 use crate::survey::{Connected, MirrorClusters, Remedy, SurveyError};
@@ -61,37 +63,38 @@ impl<'r> Requirement<'r> {
         if self.names.is_empty() {
             return;
         }
-        let allowed = match allowed_operations(cluster, self.kind, self.names).await {
-            Ok(allowed) => allowed,
-            Err(error) => {
-                let found = RowCause::PermissionsUnknown.observed(error.found);
+        let answers = match cluster.permissions.on(self.kind, self.names).await {
+            Ok(answers) => answers,
+            Err(cause) => {
+                let found = RowCause::PermissionsUnknown.observed(cause.to_string());
                 return report.fail(check, label, found, cluster.see_log());
             }
         };
 
         let mut by_missing: BTreeMap<Vec<&str>, Vec<&Arc<str>>> = BTreeMap::new();
-        for (name, bits) in &allowed {
-            let missing = self
-                .operations
-                .iter()
-                .filter(|operation| lacks(*bits, **operation));
-            let missing = Vec::from_iter(missing.map(|operation| operation.name));
+        let mut unshown = Vec::new();
+        for (name, authorized) in self.names.iter().zip(answers) {
+            let missing = authorized.with(Decision::Denied, &self.operations);
             if !missing.is_empty() {
-                by_missing.entry(missing).or_default().push(name);
+                by_missing
+                    .entry(operation_names(&missing))
+                    .or_default()
+                    .push(name);
+            }
+            if !authorized
+                .with(Decision::Unknown, &self.operations)
+                .is_empty()
+            {
+                unshown.push(name);
             }
         }
 
-        let (flag, noun) = match self.kind {
-            Kind::Group => ("--group", "groups"),
-            _ => ("--topic", "topics"),
-        };
         let operations = operation_names(&self.operations).join(", ");
-        let unshown = self
-            .names
-            .iter()
-            .filter(|name| !allowed.contains_key(*name));
-        let unshown = Vec::from_iter(unshown.filter(|_| self.kind == Kind::Topic));
-        if !unshown.is_empty() {
+        // A cluster has no group coordinators until its first group is used, so this is no fault.
+        if !unshown.is_empty() && self.kind == Kind::Group {
+            let found = format!("{operations} is not reported yet for {}", some(&unshown));
+            report.ok(check, label, found);
+        } else if !unshown.is_empty() {
             let found = format!(
                 "{} does not report the permissions on {}",
                 cluster.name(),
@@ -100,6 +103,11 @@ impl<'r> Requirement<'r> {
             let remedy = format!("make sure that truemirror has {operations}");
             report.warn(check, label, found, remedy);
         } else if by_missing.is_empty() {
+            let noun = if self.kind == Kind::Group {
+                "groups"
+            } else {
+                "topics"
+            };
             report.ok(
                 check,
                 label,
@@ -123,10 +131,8 @@ impl<'r> Requirement<'r> {
                     .map(|name| Arc::clone(name)),
                 ..text.into()
             };
-            let remedy = Remedy::with_grant(
-                &cluster.tools,
-                cluster.tools.grant_each(&missing, flag, &names),
-            );
+            let resources = with_flag(self.kind.flag(), &names);
+            let remedy = Remedy::grant(&cluster.tools, &missing, &resources);
 
             if missing.iter().all(|operation| optional.contains(operation)) {
                 report.warn(check, label, found, remedy);
@@ -247,10 +253,24 @@ pub(super) async fn on_cluster(
     connected: &Connected,
     work: When,
 ) -> Result<Option<MissingOnCluster>, SurveyError> {
-    let allowed = connected.permissions().await?;
-    let mut missing = required(work, Resource::Cluster, connected.cluster.side());
-    missing.retain(|operation| lacks(allowed, *operation));
+    let authorized = connected.permissions.on_cluster().await;
+    let authorized =
+        authorized.map_err(|cause| SurveyError::new(cause.to_string(), "check again"))?;
 
+    let needed = required(work, Resource::Cluster, connected.cluster.side());
+    if !authorized.with(Decision::Unknown, &needed).is_empty() {
+        let found = format!(
+            "{} does not report the permissions on the cluster",
+            connected.name()
+        );
+        let remedy = format!(
+            "make sure that truemirror has {}",
+            operation_names(&needed).join(", ")
+        );
+        return Err(SurveyError::new(found, remedy));
+    }
+
+    let missing = authorized.with(Decision::Denied, &needed);
     let names = operation_names(&missing);
     Ok((!missing.is_empty()).then(|| MissingOnCluster {
         operations: names.join(", "),

@@ -45,7 +45,6 @@ use std::sync::Arc;
 
 use truemirror_config::{Config, ConfigErrors, Mirror};
 use truemirror_coordinator::{ReadModel, TopicSelector};
-use truemirror_domain::error_chain::chain;
 use truemirror_host::boxed;
 use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
@@ -65,7 +64,7 @@ pub use self::table::{Findings, Table, TableRow};
 use super::plan::existing::Existing;
 use super::plan::{self, Action};
 use super::survey::topics::plan_topics;
-use super::survey::{self, Connected, MirrorClusters, Remedy};
+use super::survey::{self, Connected, MirrorClusters, Remedy, SurveyError};
 
 /// The label of the rows about a destination without a name.
 const DESTINATION: &str = "destination";
@@ -118,23 +117,8 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
         is_new &= other.is_new;
     }
 
-    let has_findings = report.has(CheckResult::Warn) || report.has(CheckResult::Fail);
     let options = GrantOptions::new(flags, sites.other.as_ref());
-    let scripts = grants::lacking(sites, &options, &reached, has_findings).await;
-    if sites.other.is_some() && !report.has(CheckResult::Fail) {
-        for script in &scripts {
-            let found = format!(
-                "permissions for a drill, a switch or a repair are missing on {}: {}",
-                script.cluster,
-                report::some(&script.missing.in_words())
-            );
-            let remedy = Remedy {
-                grantee: script.grantee.clone(),
-                .."run the commands below".into()
-            };
-            report.warn("rights", "all", found, remedy);
-        }
-    }
+    let scripts = grants::lacking(sites, &options, &reached, &mut report).await;
 
     for (_, connected) in &reached {
         connected.cluster.close().await;
@@ -446,14 +430,17 @@ async fn broker_configs(config: &Config, destination: &Connected, report: &mut C
             group::session(&config.group, *broker, &configs, report);
         }
         Err(error) => {
-            let tools = &destination.tools;
-            let command = tools.grant(&["DescribeConfigs"], &["--cluster"]);
-            let remedy = format!(
-                "{command}; without this permission, truemirror assumes Kafka's default of one \
-                 day, and check cannot test group.session_timeout"
+            let SurveyError { found, remedy, .. } = destination.refused(&error, "DescribeConfigs");
+            let found = format!(
+                "{found}; truemirror assumes Kafka's default of one day, and check cannot test \
+                 group.session_timeout"
             );
-            let found = chain(&error).to_string();
-            report.warn(CHECK, DESTINATION, found, Remedy::with_grant(tools, remedy));
+            report.warn(
+                CHECK,
+                DESTINATION,
+                found,
+                remedy.or("check the setting manually"),
+            );
         }
     }
 }

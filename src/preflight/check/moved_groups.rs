@@ -2,6 +2,7 @@
 //! reset when a diverged topic is repaired (truncated or recreated). `plan` finds these groups.
 
 use truemirror_domain::names::abridged;
+use truemirror_kafka::cluster::grants::with_flag;
 use truemirror_kafka::cluster::tools::in_prose;
 
 use super::report::{CheckReport, some};
@@ -43,7 +44,7 @@ pub(super) fn check(clusters: &MirrorClusters<'_>, moved: &MovedGroups, report: 
             some(hidden)
         );
         let tools = &clusters.destination.tools;
-        let remedy = Remedy::with_grant(tools, tools.grant_each(&["Read"], "--group", hidden));
+        let remedy = Remedy::grant(tools, &["Read"], &with_flag("--group", hidden));
         report.warn(CHECK, mirror, found, remedy);
     }
 

@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use truemirror_domain::access::acls::{AclRule, ResourceType};
+use truemirror_domain::access::acls::{AclRule, PatternType, ResourceType};
 use truemirror_domain::access::authorizer::Acls;
 use truemirror_domain::topics::read_only::{ReadOnlyPolicy, probe_group, topic_of};
 use truemirror_kafka::admin::acls::no_super_user;
-use truemirror_kafka::cluster::tools::quoted;
+use truemirror_kafka::cluster::grants::{Grant, Guarded, Kind, Recipient};
 
 use super::grants::When;
 use super::missing_permissions::on_cluster;
@@ -128,11 +128,17 @@ fn warn_of_lockout(
             destination.name(),
             some(&without_acls)
         );
+        let tools = &destination.tools;
+        let grant = Grant {
+            recipient: Recipient::Variable("READER"),
+            ..Grant::new(
+                &["Read"],
+                [tools.resource(Kind::Topic, first, PatternType::Literal)],
+            )
+        };
         let remedy = format!(
-            "if allow.everyone.if.no.acl.found=true, grant access to the consumers first: {} --add \
-             --allow-principal \"User:${{READER:?}}\" --operation Read --topic {}",
-            destination.tools.command("kafka-acls.sh"),
-            quoted(first)
+            "if that setting is true, grant access to the consumers first:{}",
+            tools.grant_text(grant, &Guarded::default())
         );
         report.warn(CHECK, &mirror.name, found, remedy);
     }

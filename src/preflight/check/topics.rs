@@ -11,13 +11,13 @@ use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_kafka::cluster::TopicMetadata;
-use truemirror_kafka::cluster::tools::Tools;
+use truemirror_kafka::cluster::grants::Kind;
 
 use super::cause::{RowCause, RowFinding};
-use super::grants::{Kind, Permissions};
 use super::missing_permissions;
 use super::permissions::ORIGINAL;
 use super::report::{CheckReport, some};
+use crate::survey::state::read_remedy;
 use crate::survey::topics::{MirrorTopics, Topic, TopicPlan};
 use crate::survey::{Connected, MirrorClusters, Remedy, SurveyError};
 
@@ -31,8 +31,8 @@ pub(super) async fn check(
     let destination = clusters.destination;
     let label = mirror.name.as_str();
 
-    check_patterns(clusters, report);
-    let matched = matching_topics(clusters, report);
+    check_patterns(clusters, report).await;
+    let matched = matching_topics(clusters, report).await;
     let names: Vec<Arc<str>> = matched.keys().cloned().collect();
     let found = match names.len() {
         0 => "no topic matches".to_owned(),
@@ -140,27 +140,33 @@ fn observed_error(error: &SurveyError, topic: Option<&Arc<str>>, text: String) -
 }
 
 /// The remedy for a pattern without a match.
-fn pattern_remedy(tools: &Tools, pattern: &str) -> Remedy {
-    let mut permissions = Permissions::default();
-    permissions.add(Kind::Topic, &Scope::of(pattern), ORIGINAL);
-    let commands = permissions.commands(&tools.clone().without_prefix());
-    if commands.is_empty() {
+async fn pattern_remedy(source: &Connected, pattern: &str) -> Remedy {
+    const CORRECT: &str = "unless the topic will be created later, correct the pattern (it must match the whole name)";
+
+    let mut scopes = Scope::of(pattern);
+    scopes.retain(Scope::can_have_topics);
+    if scopes.is_empty() {
         return "correct the pattern: topic names contain only letters, digits, dots, underscores \
                 and hyphens"
             .into();
     }
 
-    let text = format!(
-        "unless the topic will be created later, correct the pattern (it must match the whole \
-         name), or grant truemirror access to the topic: {}",
-        commands.join("; ")
-    );
-    Remedy::with_grant(tools, text)
+    match source.missing_grant(ORIGINAL, Kind::Topic, &scopes).await {
+        Ok(Some(grant)) => Remedy {
+            text: format!(
+                "{CORRECT}, or grant truemirror access to the topic: {}",
+                grant.text
+            ),
+            ..grant
+        },
+        Ok(None) => CORRECT.into(),
+        Err(cause) => format!("{CORRECT}. The topic may also be hidden: {cause}").into(),
+    }
 }
 
 /// Adds a row for each pattern without a match, and for each topic that is skipped to avoid a
 /// replication cycle.
-fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
+async fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
     let mirror = clusters.mirror;
     let source = &clusters.source.listing;
     let tools = &clusters.source.tools;
@@ -186,7 +192,7 @@ fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
                     "include {text:?} matches no topic on {}",
                     clusters.source.name()
                 ),
-                pattern_remedy(tools, text),
+                pattern_remedy(clusters.source, text).await,
             );
         }
     }
@@ -197,7 +203,7 @@ fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
             "topics",
             label,
             format!("exclude {text:?} cannot match any topic"),
-            pattern_remedy(tools, text),
+            pattern_remedy(clusters.source, text).await,
         );
     }
 
@@ -220,7 +226,7 @@ fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
 }
 
 /// The topics to mirror. Adds a row for each selected topic that cannot be mirrored.
-fn matching_topics(
+async fn matching_topics(
     clusters: &MirrorClusters<'_>,
     report: &mut CheckReport,
 ) -> BTreeMap<Arc<str>, TopicMetadata> {
@@ -263,7 +269,7 @@ fn matching_topics(
         |name: &Arc<str>| selector.selection(name, source) == TopicSelection::OriginUnknown;
     if matched.keys().any(is_unknown) {
         let state_topic = clusters.config.state.topic.as_str();
-        let command = tools.grant(&["Read", "Describe"], &["--topic", state_topic]);
+        let remedy = read_remedy(&clusters.config.state, clusters.source).await;
         report.warn(
             "topics",
             label,
@@ -273,7 +279,7 @@ fn matching_topics(
                 source = clusters.source.name(),
                 destination = clusters.destination.name()
             ),
-            Remedy::with_grant(tools, format!("if a permission is missing: {command}")),
+            remedy,
         );
     }
     matched

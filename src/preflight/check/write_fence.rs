@@ -19,16 +19,22 @@ pub(super) async fn check(
     report: &mut CheckReport,
 ) {
     let destination = clusters.destination;
-    if clusters.mirror.policy.fence_standby
-        && let Ok(Some(missing)) = on_cluster(destination, When::Acls).await
-    {
-        let found = format!(
-            "{} on the cluster is missing, so truemirror cannot keep producers from writing to {}",
-            missing.operations,
-            destination.name()
-        );
-        let remedy = missing.grant.or("set mirror.policy.fence_standby = false");
-        report.warn(CHECK, &clusters.mirror.name, found, remedy);
+    let mirror = clusters.mirror;
+    if mirror.policy.fence_standby {
+        match on_cluster(destination, When::Acls).await {
+            Ok(None) => {}
+            Ok(Some(missing)) => {
+                let found = format!(
+                    "{} on the cluster is missing, so truemirror cannot keep producers from \
+                     writing to {}",
+                    missing.operations,
+                    destination.name()
+                );
+                let remedy = missing.grant.or("set mirror.policy.fence_standby = false");
+                report.warn(CHECK, &mirror.name, found, remedy);
+            }
+            Err(error) => report.warn(CHECK, &mirror.name, error.found, error.remedy),
+        }
     }
 
     check_hand_over(clusters, planned, report).await;

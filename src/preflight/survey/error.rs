@@ -90,9 +90,10 @@ impl Remedy {
         }
     }
 
-    /// The command that grants operations. See [`Tools::grant`].
+    /// The command that grants operations which the cluster has denied. See
+    /// [`Tools::grant_denied`].
     pub(crate) fn grant(tools: &Tools, operations: &[&str], resources: &[&str]) -> Self {
-        Self::with_grant(tools, tools.grant(operations, resources))
+        Self::with_grant(tools, tools.grant_denied(operations, resources))
     }
 
     /// A remedy whose `text` contains a command, built by `tools`, that grants a permission.

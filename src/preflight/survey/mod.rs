@@ -20,18 +20,22 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
-use truemirror_config::{Config, Mirror};
+use truemirror_config::{Config, Mirror, Scope};
 use truemirror_coordinator::{ReadModel, TopicSelector, Upstream};
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::authorizer::Decision;
 use truemirror_domain::access::quotas::Quotas;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::seen::Unread;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::BrokerId;
-use truemirror_inventory::{ClusterReader, Endpoint, Listed};
+use truemirror_inventory::{ClusterReader, Endpoint, Listed, OwnPermissions};
+use truemirror_kafka::admin::AdminError;
 use truemirror_kafka::admin::acls::describe_acls;
 use truemirror_kafka::admin::negotiation::{KnownBatchLimit, Negotiator};
+use truemirror_kafka::admin::permissions::{Operation, operation_names};
 use truemirror_kafka::admin::quotas::describe_quotas;
-use truemirror_kafka::admin::{AdminError, describe_cluster};
+use truemirror_kafka::cluster::grants::{AclResource, Grant, Guarded, Kind};
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, TopicMetadata, Topics};
 use truemirror_kafka::network::connect::ConnectError;
@@ -51,6 +55,7 @@ pub struct Connected {
     pub(crate) silent: Vec<(BrokerId, ConnectError)>,
     /// Builds the command lines of Kafka's tools that remedies suggest for this cluster.
     pub(crate) tools: Tools,
+    pub(crate) permissions: OwnPermissions,
     known_batch_limit: KnownBatchLimit,
 }
 
@@ -98,7 +103,9 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
         }
         brokers.sort_by_key(|(id, _)| inventory.listing.controller != Some(*id));
 
+        let connections = brokers.iter().map(|(_, connection)| connection.clone());
         Ok(Connected {
+            permissions: OwnPermissions::new(&cluster, connections.collect(), time_limit),
             tools: cluster.tools(),
             known_batch_limit: KnownBatchLimit::default(),
             inventory,
@@ -181,12 +188,26 @@ impl Connected {
         topic.is_none_or(|topic| topic.error != ErrorCode::TOPIC_AUTHORIZATION_FAILED)
     }
 
-    /// truemirror's authorized operations on the cluster, one bit each. Without an authorizer, all
-    /// bits are set.
-    pub(crate) async fn permissions(&self) -> Result<i32, SurveyError> {
-        let cluster = describe_cluster(&self.any().await?, self.time_limit).await;
-        let cluster = cluster.map_err(|error| self.refused(&error, "Describe"))?;
-        Ok(cluster.cluster_authorized_operations)
+    /// The grant of `operations` on those of these scopes where the cluster denies one of them;
+    /// `None` if it denies none.
+    pub(crate) async fn missing_grant(
+        &self,
+        operations: &[Operation],
+        kind: Kind,
+        scopes: &[Scope],
+    ) -> Result<Option<Remedy>, Unread> {
+        let answers = self.permissions.on_scopes(kind, scopes).await?;
+        let mut grant = Grant::new(&operation_names(operations), []);
+        for (scope, authorized) in scopes.iter().cloned().zip(answers) {
+            if !authorized.with(Decision::Denied, operations).is_empty() {
+                grant.resources.push(AclResource { kind, scope });
+            }
+        }
+
+        Ok((!grant.resources.is_empty()).then(|| {
+            let text = self.tools.grant_text(grant, &Guarded::everything());
+            Remedy::with_grant(&self.tools, text)
+        }))
     }
 
     /// The ACLs; `None` if the cluster has no authorizer.

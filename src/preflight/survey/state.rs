@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use truemirror_config as config;
+use truemirror_config::{self as config, Scope};
 use truemirror_coordinator::{ReadModel, Upstream};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::seen::Seen;
@@ -12,7 +12,9 @@ use truemirror_domain::state_topic::values::unfit_configs;
 use truemirror_host::boxed;
 use truemirror_kafka::admin::negotiation::{AcceptedTopic, WantedTopic};
 use truemirror_kafka::admin::new_topics::POLICY_ADVICE;
+use truemirror_kafka::admin::permissions::{DESCRIBE, OWN_STATE_TOPIC, READ, operation_names};
 use truemirror_kafka::admin::{Configs, describe_configs};
+use truemirror_kafka::cluster::grants::Kind;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::{Connected, Remedy, SurveyError};
@@ -28,13 +30,22 @@ pub async fn read(
         return Ok(model);
     }
 
-    let name = state.topic.as_str();
-    let tools = &destination.tools;
-    let command = tools.grant(&["Read", "Describe"], &["--topic", name]);
     Err(SurveyError::new(
         "cannot read the topic, so paused and stopped topics look like new topics",
-        Remedy::with_grant(tools, format!("if a permission is missing: {command}")),
+        read_remedy(state, destination).await,
     ))
+}
+
+/// The remedy for a state topic that cannot be read.
+pub(crate) async fn read_remedy(state: &config::State, connected: &Connected) -> Remedy {
+    let topic = [Scope::Name(state.topic.clone())];
+    match connected
+        .missing_grant(&[READ, DESCRIBE], Kind::Topic, &topic)
+        .await
+    {
+        Ok(Some(grant)) => grant,
+        Ok(None) | Err(_) => connected.see_log().into(),
+    }
 }
 
 /// Reads the source's state topic. The result has no content if the source has no such topic, or if
@@ -110,19 +121,20 @@ pub(crate) async fn creation(
         return Ok(wanted.into());
     }
 
-    let grant =
-        |operations: &[&str]| Remedy::grant(&destination.tools, operations, &["--topic", name]);
-    let needed = ["Create", "Write", "Read", "Describe", "DescribeConfigs"];
+    let grant = || {
+        let needed = operation_names(OWN_STATE_TOPIC);
+        Remedy::grant(&destination.tools, &needed, &["--topic", name])
+    };
     let found = chain(&error).to_string();
     let (found, remedy) = match error.code() {
         // The topic was missing from the metadata, because brokers leave out the topics that a
         // client may not describe.
         Some(ErrorCode::TOPIC_ALREADY_EXISTS) => (
             format!("{name} exists, but truemirror does not have Describe on it"),
-            grant(needed.get(1..).unwrap_or_default()),
+            grant(),
         ),
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-            (found, grant(&needed))
+            (found, grant())
         }
         Some(ErrorCode::POLICY_VIOLATION) => {
             let remedy = format!(

@@ -469,8 +469,11 @@ pub(crate) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Descri
         match responses.await {
             Ok(responses) => by_topic.extend(responses.into_iter().map(|(name, configs)| {
                 let configs = configs.map_err(|refusal| {
-                    let remedy =
-                        Remedy::grant(&connected.tools, &["DescribeConfigs"], &["--topic", &name]);
+                    let remedy = if refusal.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
+                        Remedy::grant(&connected.tools, &["DescribeConfigs"], &["--topic", &name])
+                    } else {
+                        Remedy::default()
+                    };
                     SurveyError::new(format!("DescribeConfigs: {refusal}"), remedy)
                         .refused_by(connected.cluster.side(), Some(refusal.code))
                 });

@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use truemirror_coordinator::{Earlier, PairRecords, ReadModel};
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::authorizer::Decision;
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::migration::acls::ActiveTopics;
-use truemirror_domain::seen::Unread;
+use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
@@ -22,6 +23,7 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_inventory::ClusterFacts;
+use truemirror_kafka::cluster::grants::{AclResource, Grant, Guarded};
 
 use super::details::Details;
 use super::situation::{Measured, Pair, Setup, Situation};
@@ -118,6 +120,32 @@ impl<'v> MirrorFacts<'v> {
             plan: Some(&remote.plan),
             ..Self::local(situation).reversed(&remote.names.mirror, remote_states)
         })
+    }
+
+    /// The resources of a cluster on which a further ACL is proved to lock nobody out.
+    pub(crate) fn guarded(&self, side: Side) -> Guarded {
+        let settings = self.details.authorizers[side].value();
+        if settings.is_some_and(|settings| settings.without_acl == Decision::Denied) {
+            return Guarded::everything();
+        }
+
+        let cluster = self.cluster(side);
+        let acls = cluster
+            .access
+            .value()
+            .and_then(|access| access.acls.as_ref());
+        let mut guarded = cluster.tools.guarded_by(acls.into_iter().flatten());
+        if matches!(cluster.access, Seen::Unknown(Unread::Blocked(_))) {
+            guarded.add(&AclResource::CLUSTER);
+        }
+        guarded
+    }
+
+    /// The grant of an operation on a cluster to truemirror.
+    pub(crate) fn cluster_grant(&self, side: Side, operation: &str) -> String {
+        let grant = Grant::new(&[operation], [AclResource::CLUSTER]);
+        let tools = &self.cluster(side).tools;
+        tools.grant_text(grant, &self.guarded(side))
     }
 
     pub(crate) const fn with(self, details: &'v Details) -> Self {

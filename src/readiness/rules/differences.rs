@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_config::Scope;
 use truemirror_domain::comparison::{ClusterComparison, Reported};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
@@ -16,7 +15,8 @@ use truemirror_domain::state_topic::differences::{
     Area, DifferenceKind as Kind, NOTED_OF_KIND, NotedDifferences, Subject,
 };
 use truemirror_domain::status::JobName;
-use truemirror_kafka::cluster::tools::{PREFIXED, in_prose};
+use truemirror_kafka::cluster::grants::{AclResource, Grant, Guarded, Kind as ResourceKind};
+use truemirror_kafka::cluster::tools::in_prose;
 
 use super::last_command::utc_time;
 use super::skips::{Skip, accept_step, rewind_step};
@@ -351,17 +351,13 @@ fn group_grants(facts: &MirrorFacts<'_>) -> String {
         );
     };
 
-    let commands = scopes.iter().map(|scope| {
-        let mut resource = vec!["--group", scope.name()];
-        if matches!(scope, Scope::Prefix(_)) {
-            resource.extend(PREFIXED);
-        }
-        facts.source.tools.grant(&["Describe"], &resource)
+    let denied = scopes.iter().map(|scope| AclResource {
+        kind: ResourceKind::Group,
+        scope: scope.clone(),
     });
-    format!(
-        "grant the permission:\n{}",
-        Vec::from_iter(commands).join("\n")
-    )
+    let grant = Grant::new(&["Describe"], denied);
+    let commands = facts.source.tools.grant_text(grant, &Guarded::everything());
+    format!("grant the permission:\n{commands}")
 }
 
 fn skips_of(alike: &DifferencesOfKind<'_>, comparison: &ClusterComparison) -> Vec<Skip> {

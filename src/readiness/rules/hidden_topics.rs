@@ -11,10 +11,10 @@ use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::Side;
 use truemirror_kafka::admin::permissions::{ORIGINAL, Visibility, operation_names};
-use truemirror_kafka::cluster::tools::PREFIXED;
+use truemirror_kafka::cluster::grants::{AclResource, Grant, Guarded, Kind, with_flag};
 
 use super::deny_acls::deny_remedy;
-use super::probes::{PatternProbes, named_topics, pattern_probes};
+use super::probes::{PatternProbes, named_topics, pattern_probes, topics_in_acls};
 use super::words::{TOPICS_IN_COMMAND, in_words};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
@@ -62,7 +62,7 @@ pub(crate) fn names_to_probe(facts: &MirrorFacts<'_>) -> Vec<Arc<str>> {
     names.extend(
         probed_patterns(facts)
             .into_iter()
-            .flat_map(|probes| probes.names),
+            .flat_map(|probes| probes.names.into_keys()),
     );
     names
         .into_iter()
@@ -89,25 +89,32 @@ fn probed_patterns<'f>(facts: &MirrorFacts<'f>) -> Vec<PatternProbes<'f>> {
 pub(crate) fn hidden_topics(facts: &MirrorFacts<'_>) -> HiddenTopics {
     let unlisted = unlisted_topics(facts);
     let authorizer = source_authorizer(facts);
-    let patterns = probed_patterns(facts);
+    let mut patterns = probed_patterns(facts);
 
-    let probes = patterns.iter().flat_map(|probes| &probes.names);
+    let probes = patterns.iter().flat_map(|probes| probes.names.keys());
     let visible = probes
         .chain(&unlisted)
         .filter(|name| is_surely_visible(facts, name));
     let mut answers = facts.details.visibility.known().clone();
     answers.extend(visible.map(|name| (Arc::clone(name), Visibility::Visible)));
 
-    let answered = |wanted: Option<Visibility>| -> Vec<Arc<str>> {
+    let answered = |names: &BTreeSet<Arc<str>>, wanted: Option<Visibility>| -> Vec<Arc<str>> {
         let has_answer = |name: &&Arc<str>| answers.get(*name).copied() == wanted;
-        unlisted.iter().filter(has_answer).cloned().collect()
+        names.iter().filter(has_answer).cloned().collect()
     };
-    let hidden = answered(Some(Visibility::Hidden));
-    let unanswered = answered(None);
+    let expected = &unlisted | &unlisted_topics_in_acls(facts, &patterns);
+    let hidden = answered(&expected, Some(Visibility::Hidden));
+    let unanswered = answered(&expected, None);
+    let absent = answered(&unlisted, Some(Visibility::Visible));
+
+    // These topics have their own findings, so their patterns need none because of them.
+    for probes in &mut patterns {
+        probes.names.retain(|name, _| !expected.contains(name));
+    }
 
     let mut findings = Vec::from_iter(hidden_finding(facts, &hidden));
     findings.extend(unanswered_finding(facts, &unanswered));
-    findings.extend(absent_finding(facts, answered(Some(Visibility::Visible))));
+    findings.extend(absent_finding(facts, absent));
     findings.extend(pattern_findings(facts, &patterns, &answers, authorizer));
     HiddenTopics {
         findings,
@@ -129,9 +136,30 @@ fn unlisted_topics(facts: &MirrorFacts<'_>) -> BTreeSet<Arc<str>> {
         names.retain(|name| facts.leads() && facts.destination.lacks_topic(name));
     }
 
-    // No client needs the source's topic if the clients use the destination.
-    names.retain(|name| selector.selects_name(name) && !facts.active_at_destination.contains(name));
+    names.retain(|name| is_needed(facts, name));
     names
+}
+
+/// Returns the topics that one of the `patterns` selects and an ACL of the source names, but that
+/// are missing from its metadata. The ACL suggests that an application uses such a topic.
+fn unlisted_topics_in_acls(
+    facts: &MirrorFacts<'_>,
+    patterns: &[PatternProbes<'_>],
+) -> BTreeSet<Arc<str>> {
+    let Authorizer::Shown(acls) = source_authorizer(facts) else {
+        return BTreeSet::new();
+    };
+
+    let is_probed = |name: &str| patterns.iter().any(|one| one.names.contains_key(name));
+    let mut names = topics_in_acls(&facts.setup.mirror.topics.filter, acls);
+    names
+        .retain(|name| is_probed(name) && facts.source.lacks_topic(name) && is_needed(facts, name));
+    names
+}
+
+/// No client needs the source's topic if the clients use the destination.
+fn is_needed(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
+    facts.situation.selector.selects_name(topic) && !facts.active_at_destination.contains(topic)
 }
 
 fn source_authorizer<'f>(facts: &MirrorFacts<'f>) -> Authorizer<'f> {
@@ -145,7 +173,8 @@ fn source_authorizer<'f>(facts: &MirrorFacts<'f>) -> Authorizer<'f> {
 fn hidden_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Finding> {
     let first_topics = topics.chunks(TOPICS_IN_COMMAND).next()?;
     let tools = &facts.source.tools;
-    let grant = tools.grant_each(&operation_names(ORIGINAL), "--topic", first_topics);
+    let arguments = with_flag("--topic", first_topics);
+    let grant = tools.grant_denied(&operation_names(ORIGINAL), &arguments);
 
     let text = format!(
         "truemirror is not authorized to access {} on {}, so the records are not being \
@@ -209,38 +238,38 @@ fn pattern_findings(
     answers: &VisibilityByName,
     authorizer: Authorizer<'_>,
 ) -> Vec<Finding> {
-    let mut by_uncertainty: BTreeMap<Uncertainty, Vec<&str>> = BTreeMap::new();
+    let mut by_uncertainty: BTreeMap<Uncertainty, Vec<&PatternProbes<'_>>> = BTreeMap::new();
     for probes in patterns {
         if let Some(uncertainty) = uncertainty_about(probes, answers, authorizer) {
-            by_uncertainty
-                .entry(uncertainty)
-                .or_default()
-                .push(probes.pattern);
+            by_uncertainty.entry(uncertainty).or_default().push(probes);
         }
     }
 
     by_uncertainty
         .into_iter()
-        .map(|(uncertainty, patterns)| pattern_finding(facts, uncertainty, &patterns))
+        .map(|(uncertainty, patterns)| pattern_finding(facts, uncertainty, &patterns, answers))
         .collect()
 }
 
 fn pattern_finding(
     facts: &MirrorFacts<'_>,
     uncertainty: Uncertainty,
-    patterns: &[&str],
+    patterns: &[&PatternProbes<'_>],
+    answers: &VisibilityByName,
 ) -> Finding {
     const BY_HAND: &str = "compare the topic lists of both clusters manually";
 
     let source = facts.source.name();
     let tools = &facts.source.tools;
+    let probes = patterns.iter().flat_map(|probes| &probes.names);
+    let denied = probes.filter(|(name, _)| answers.get(*name) == Some(&Visibility::Hidden));
     let (cause, remedy, grantee) = match uncertainty {
         Uncertainty::NamesHidden => (
             "truemirror is not authorized to describe all matching topics",
             format!(
                 "{BY_HAND}, or exclude the hidden topics, or remove any deny ACL and grant the \
                  permissions: {}",
-                pattern_grants(facts, patterns)
+                denied_grant(facts, denied.map(|(_, scope)| scope))
             ),
             tools.grantee(),
         ),
@@ -258,13 +287,16 @@ fn pattern_finding(
             "its ACLs cannot be listed",
             format!(
                 "{BY_HAND}, or {}",
-                tools.grant(&["Describe"], &["--cluster"])
+                facts.cluster_grant(Side::Source, "Describe")
             ),
             tools.grantee(),
         ),
     };
 
-    let quoted: Vec<_> = patterns.iter().map(|text| format!("{text:?}")).collect();
+    let quoted: Vec<_> = patterns
+        .iter()
+        .map(|probes| format!("{:?}", probes.pattern))
+        .collect();
     let text = format!(
         "{source} may have topics that match {} but are hidden from truemirror: {cause}",
         abridged(&quoted, PATTERNS_IN_SENTENCE)
@@ -275,31 +307,19 @@ fn pattern_finding(
     }
 }
 
-/// The commands that allow truemirror to mirror all topics that match these patterns.
-fn pattern_grants(facts: &MirrorFacts<'_>, patterns: &[&str]) -> String {
-    let scopes: BTreeSet<_> = patterns.iter().flat_map(|text| Scope::of(text)).collect();
-    let scopes = scopes.iter().filter(|scope| scope.can_have_topics());
+/// The commands that allow truemirror to mirror the topics of these scopes, all of which the source
+/// has denied.
+fn denied_grant<'s>(facts: &MirrorFacts<'_>, scopes: impl Iterator<Item = &'s Scope>) -> String {
+    let scopes = BTreeSet::from_iter(scopes);
+    let is_widest = |scope: &&&Scope| !scope.wider().iter().any(|wider| scopes.contains(wider));
+    let widest = scopes.iter().filter(is_widest).take(TOPICS_IN_COMMAND);
+    let resources = widest.map(|scope| AclResource {
+        kind: Kind::Topic,
+        scope: Scope::clone(scope),
+    });
 
-    let mut literal = Vec::new();
-    let mut prefixed = Vec::new();
-    for scope in scopes.take(TOPICS_IN_COMMAND) {
-        let resources = match scope {
-            Scope::Prefix(_) => &mut prefixed,
-            Scope::Name(_) | Scope::All => &mut literal,
-        };
-        resources.extend(["--topic", scope.name()]);
-    }
-    if !prefixed.is_empty() {
-        prefixed.extend(PREFIXED);
-    }
-
-    let tools = facts.source.tools.clone().without_prefix();
-    let commands: Vec<_> = [literal, prefixed]
-        .iter()
-        .filter(|resources| !resources.is_empty())
-        .map(|resources| tools.grant(&operation_names(ORIGINAL), resources))
-        .collect();
-    commands.join("; ")
+    let grant = Grant::new(&operation_names(ORIGINAL), resources);
+    facts.source.tools.grant_text(grant, &Guarded::everything())
 }
 
 /// Says why a pattern may match hidden topics; `None` if truemirror is certain to see all topics
@@ -310,7 +330,7 @@ fn uncertainty_about(
     authorizer: Authorizer<'_>,
 ) -> Option<Uncertainty> {
     let has_answer = |wanted: Option<Visibility>| {
-        let mut names = probes.names.iter();
+        let mut names = probes.names.keys();
         names.any(|name| answers.get(name).copied() == wanted)
     };
 
@@ -346,7 +366,7 @@ mod tests {
         ] {
             let probes = PatternProbes {
                 pattern: "t.*",
-                names: ["t1".into(), "t2".into()].into(),
+                names: ["t1", "t2"].map(|name| (name.into(), Scope::All)).into(),
                 is_open,
             };
             let mut answers = VisibilityByName::from([("t1".into(), Visible)]);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_config::APPLICATION_ACLS;
-use truemirror_domain::access::acls::{AclRule, Operation, PatternType, ResourceType};
+use truemirror_domain::access::acls::{AclRule, Operation, PatternType};
 use truemirror_domain::access::authorizer::{Acls, Authorizer, Settings};
 use truemirror_domain::access::own_principals::own_principals;
 use truemirror_domain::failback::snapshot::Direction;
@@ -23,7 +23,8 @@ use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::read_only;
 use truemirror_inventory::{Access, ClusterFacts};
-use truemirror_kafka::cluster::tools::{PREFIXED, in_prose};
+use truemirror_kafka::cluster::grants::{Grant, Recipient};
+use truemirror_kafka::cluster::tools::in_prose;
 
 use super::differences::is_failure_of;
 use super::old_fences::recorded_fences;
@@ -281,15 +282,14 @@ fn unverified_finding(
          to mirror.acls.ignore_principals"
     );
     let unread = match uncertainty {
-        PermissionWarning::OpenSource if settings.source.is_none() => Some(facts.source),
+        PermissionWarning::OpenSource if settings.source.is_none() => Some(Side::Source),
         PermissionWarning::OpenDestination if settings.destination.is_none() => {
-            Some(facts.destination)
+            Some(Side::Destination)
         }
         _ => None,
     };
-    if let Some(cluster) = unread {
-        let tools = &cluster.tools;
-        let grant = tools.grant(&["DescribeConfigs"], &["--cluster"]);
+    if let Some(side) = unread {
+        let grant = facts.cluster_grant(side, "DescribeConfigs");
         remedy += &format!(", or allow truemirror to read this broker setting: {grant}");
     }
     Finding::new(Note, Code::NotChecked, text, remedy).about(&gap.topics)
@@ -441,30 +441,18 @@ fn is_revoked_after_move(facts: &MirrorFacts<'_>, refused: &MissingAccess) -> bo
 
 /// The command that creates this ACL at the destination.
 fn grant_command(facts: &MirrorFacts<'_>, acl: &AclRule) -> String {
-    let flag = match acl.resource_type {
-        ResourceType::Group => "--group",
-        ResourceType::TransactionalId => "--transactional-id",
-        _ => "--topic",
-    };
-    let mut resource = vec![flag, &acl.resource_name];
-    if acl.pattern_type == PatternType::Prefixed {
-        resource.extend(PREFIXED);
-    }
-    if &*acl.host != "*" {
-        resource.extend(["--allow-host", &acl.host]);
-    }
     let operation = if acl.operation == Operation::Read {
         "Read"
     } else {
         "Write"
     };
 
-    facts
-        .destination
-        .tools
-        .clone()
-        .with_names(Some(acl.principal.to_string()), None)
-        .grant(&[operation], &resource)
+    let tools = &facts.destination.tools;
+    let grant = Grant {
+        recipient: Recipient::Of(acl),
+        ..Grant::new(&[operation], tools.resource_of(acl))
+    };
+    tools.grant_text(grant, &facts.guarded(Side::Destination))
 }
 
 fn missing_logins(facts: &MirrorFacts<'_>, gap: &MissingAccess) -> Finding {
@@ -547,9 +535,12 @@ fn hidden_acls(cluster: &ClusterFacts, error: &Unread) -> Finding {
     if matches!(error, Unread::Incomplete(_)) {
         return not_compared(&reason, "compare them manually".to_owned());
     }
+    if !matches!(error, Unread::Blocked(_)) {
+        return not_compared(&reason, "run the command again".to_owned());
+    }
 
     let tools = &cluster.tools;
-    let grant = tools.grant(&["Describe"], &["--cluster"]);
+    let grant = tools.grant_denied(&["Describe"], &["--cluster"]);
     let finding = not_compared(&reason, format!("compare them manually, or {grant}"));
     Finding {
         grantee: tools.grantee(),

@@ -5,7 +5,7 @@
 //! `mirror.topics.prefix` can put a *topic prefix* before the names of mirrored topics. truemirror
 //! then uses the prefixed names internally, even for topics on the source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_config::{Scope, TopicFilter};
@@ -16,8 +16,8 @@ use truemirror_domain::topics::desired::may_be_mirrored;
 #[derive(Debug)]
 pub(crate) struct PatternProbes<'f> {
     pub(crate) pattern: &'f str,
-    /// The probes, each with the topic prefix.
-    pub(crate) names: BTreeSet<Arc<str>>,
+    /// The probes, each with the topic prefix, and the names on the source that each represents.
+    pub(crate) names: BTreeMap<Arc<str>, Scope>,
     /// The pattern matches infinitely many names, so `names` represents them only if the ACLs are
     /// known.
     pub(crate) is_open: bool,
@@ -28,6 +28,17 @@ pub(crate) fn named_topics(filter: &TopicFilter) -> BTreeSet<Arc<str>> {
     let names = filter.include.texts().flat_map(Scope::spelled_names);
     names
         .filter_map(|name| probe(filter, &Scope::Name(name)))
+        .collect()
+}
+
+/// Returns the selected topics that one of the source's `acls` names literally, each with the topic
+/// prefix.
+pub(crate) fn topics_in_acls(filter: &TopicFilter, acls: &BTreeSet<AclRule>) -> BTreeSet<Arc<str>> {
+    let scopes = acls.iter().filter_map(|rule| scope_of_acl(filter, rule));
+    let names = BTreeSet::from_iter(scopes.filter(|scope| matches!(scope, Scope::Name(_))));
+    names
+        .iter()
+        .filter_map(|name| probe(filter, name))
         .collect()
 }
 
@@ -57,9 +68,10 @@ pub(crate) fn pattern_probes<'f>(
 
         let is_within = |inner: &&Scope| scopes.iter().any(|outer| outer.contains(inner));
         let names = scopes.iter().chain(guarded.iter().filter(is_within));
+        let with_probe = |scope: &Scope| Some((probe(filter, scope)?, scope.clone()));
         all_probes.push(PatternProbes {
             pattern,
-            names: names.filter_map(|scope| probe(filter, scope)).collect(),
+            names: names.filter_map(with_probe).collect(),
             is_open: scopes.iter().any(|scope| !matches!(scope, Scope::Name(_))),
         });
     }
@@ -173,8 +185,11 @@ mod tests {
 
             let filter = filter(&["orders", "pay-.*", "pay-test-.*", "e[12]"], prefix);
             let found: Vec<_> = pattern_probes(&filter, &acls)
-                .iter()
-                .map(|probes| (probes.pattern, joined(&probes.names), probes.is_open))
+                .into_iter()
+                .map(|probes| {
+                    let names = probes.names.into_keys().collect();
+                    (probes.pattern, joined(&names), probes.is_open)
+                })
                 .collect();
 
             let open = "@pay-1 @pay-secret-truemirror-probe @pay-truemirror-probe";

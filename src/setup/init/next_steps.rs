@@ -141,9 +141,7 @@ fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> 
 
     let mut lines = vec![
         "Grant the permissions. This requires kafka-acls.sh on your PATH.".to_owned(),
-        "Skip this step for any cluster with allow.everyone.if.no.acl.found=true: new ACLs would \
-         lock out its other clients."
-            .to_owned(),
+        "A command that could lock out other clients is printed only as a comment.".to_owned(),
     ];
     let mut commands = Vec::new();
     for cluster in guarded {

@@ -254,7 +254,7 @@ impl GroupConfigCopy {
         info!(
             mirror = %self.context.mirror, %group,
             "truemirror cannot sync a group's configs without DescribeConfigs on it; {}",
-            tools.remedy(&["DescribeConfigs"], &["--group", "*"])
+            tools.remedy(&["DescribeConfigs"], &["--group", group])
         );
     }
 

@@ -1,6 +1,7 @@
 //! Tests `truemirror check --grants`, which prints the `kafka-acls.sh` commands for the permissions
-//! that truemirror needs, while both clusters are unreachable. The output must be a correctly
-//! quoted script, whatever the names contain.
+//! that truemirror needs, while both clusters are unreachable. Nothing proves then that a
+//! cluster is closed, so all commands are comments. They must be correctly quoted, whatever the
+//! names contain.
 
 use std::process::{Command, Output};
 
@@ -26,17 +27,17 @@ fn grants(security: &str, groups: &str, arguments: &[&str]) -> Output {
     command.arg(file.path()).args(arguments).output().unwrap()
 }
 
-/// Runs the printed commands with a tool that prints each argument in brackets.
+/// Uncomments the printed commands, and runs them with a tool that prints each argument in brackets.
 fn pasted(output: &Output) -> Output {
     assert!(output.status.success(), "{output:?}");
-    let script = text(&output.stdout).replace("kafka-acls.sh ", "printf '[%s]' ");
+    let script = text(&output.stdout).replace("# kafka-acls.sh ", "printf '[%s]' ");
     let mut shell = Command::new("sh");
     shell.args(["-euc", &script]).env_remove("KAFKA_USER");
     shell.output().unwrap()
 }
 
 #[test]
-fn the_grants_script_has_only_commands_and_quotes_all_names() {
+fn the_grants_script_has_only_comments_and_quotes_all_names() {
     let login =
         "protocol = \"SASL_PLAINTEXT\"\nusername = \"o'hara $HOME\"\npassword_env = \"PATH\"";
     let output = grants(login, "a b;c", &["--for", "drill"]);
@@ -44,9 +45,11 @@ fn the_grants_script_has_only_commands_and_quotes_all_names() {
     let scripts: Vec<&str> = script.split("\n\n").collect();
     assert_eq!(scripts.len(), 2, "{script}");
     for (script, is_secured) in scripts.iter().zip([true, false]) {
-        for line in script.lines() {
+        let (warning, commands) = script.split_once("clients:\n").unwrap();
+        assert!(warning.contains("allow.everyone.if.no.acl.found=true"));
+        for line in commands.lines() {
             assert!(
-                line.starts_with("kafka-acls.sh --bootstrap-server "),
+                line.starts_with("# kafka-acls.sh --bootstrap-server "),
                 "{line}"
             );
             let has_file = line.contains("--command-config admin-127.0.0.1-");

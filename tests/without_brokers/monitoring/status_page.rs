@@ -388,7 +388,7 @@ async fn commands_in_reasons_are_offered_for_copying_unless_they_contain_shell_c
     let mut status = healthy(1);
     status.mirrors[0].jobs = vec![JobStatus {
         last_error: Some(format!(
-            "{}; group {}",
+            "{}; group {}\n# kafka-acls.sh --add --topic first",
             offered.join("; "),
             names_of_groups.join("; group ")
         )),

@@ -19,19 +19,20 @@ use truemirror_domain::address::Address;
 use truemirror_domain::side::Side;
 use truemirror_host::boxed;
 use truemirror_inventory::Endpoint;
-use truemirror_kafka::admin::acls::AclSupport;
-use truemirror_kafka::admin::default_access::DefaultAccess;
+use truemirror_kafka::admin::acls::{self, AclSupport};
 use truemirror_kafka::admin::permissions::{CLUSTER_ACTION, DESCRIBE};
+use truemirror_kafka::cluster::grants::{AclResource, FIRST_ACL_WARNING, Grant, Guarded, Kind};
 use truemirror_kafka::cluster::tools::{Grantee, Tools, admin_file, quoted};
 
 pub use self::flags::{GrantFlags, GrantOptions, UnknownSide};
 use self::needed::{Account, Extras, Version, needed};
-pub(super) use self::observed::allowed_operations;
-pub(super) use self::permissions::{Kind, Permissions};
+use self::observed::{Observed, observe};
+use self::permissions::Permissions;
 pub(super) use self::table::required;
 pub use self::table::{PERMISSIONS, Permission, Resource, When};
 use super::Sites;
-use crate::survey::{self, Connected};
+use super::report::{CheckReport, CheckResult, some};
+use crate::survey::{self, Connected, Remedy};
 
 /// The clusters that have responded.
 pub(super) type Reached<'c> = [(Endpoint<'c>, Connected)];
@@ -67,14 +68,22 @@ pub(super) struct Script {
 }
 
 impl Script {
-    fn new(config: &Config, account: &Account<'_>, options: &GrantOptions) -> Self {
+    fn new(
+        config: &Config,
+        account: &Account<'_>,
+        options: &GrantOptions,
+        guarded: &Guarded,
+    ) -> Self {
         let tools = account.tools();
         let named = tools.clone().with_names(
             options.principal.clone(),
             script_admin_file(&tools, options),
         );
-        let mut commands = account.permissions.commands(&named);
-        commands.extend(grant_at_controllers(config, account, options));
+        let mut commands = account.permissions.commands(&named, guarded);
+        if let Some(tools) = tools_for_controllers(config, account, options) {
+            let grant = Grant::new(&[CLUSTER_ACTION.name], [AclResource::CLUSTER]);
+            commands.extend(tools.grant_lines(&[grant], guarded));
+        }
 
         Self {
             side: tools.side().to_string(),
@@ -112,14 +121,13 @@ fn script_admin_file(tools: &Tools, options: &GrantOptions) -> Option<String> {
     })
 }
 
-/// Returns the command that grants ClusterAction to the principal with which truemirror joins the
-/// destination as a broker. `None` unless it uses a different principal on the controllers than on
-/// the brokers.
-fn grant_at_controllers(
+/// Returns the tools for the principal with which truemirror joins the destination as a broker.
+/// `None` unless it uses a different principal on the controllers than on the brokers.
+fn tools_for_controllers(
     config: &Config,
     account: &Account<'_>,
     options: &GrantOptions,
-) -> Option<String> {
+) -> Option<Tools> {
     let security = &config.destination.takeover.as_ref()?.security;
     // If the controller listener has no authentication, the brokers are anonymous there too, so the
     // anonymous user is already allowed to join.
@@ -131,11 +139,10 @@ fn grant_at_controllers(
         security,
         ..account.endpoint
     };
-    let grant = |tools: Tools| tools.grant(&[CLUSTER_ACTION.name], &["--cluster"]);
     let file = script_admin_file(&account.tools(), options);
     let at_brokers = account.tools().with_names(None, file);
-    let command = grant(at_brokers.clone().with_login(controllers.secured()));
-    (command != grant(at_brokers)).then_some(command)
+    let at_controllers = at_brokers.clone().with_login(controllers.secured());
+    (at_controllers.grantee() != at_brokers.grantee()).then_some(at_controllers)
 }
 
 impl fmt::Display for Script {
@@ -162,8 +169,11 @@ impl fmt::Display for Script {
 fn accounts<'c>(config: &'c Config, extras: Extras, reached: &Reached<'_>) -> Vec<Account<'c>> {
     let version_of = |servers: &[Address]| -> Version {
         let cluster = reached.iter().find(|(known, _)| known.servers == servers);
-        let version = cluster.map(|(_, connected)| observed::version(connected));
-        version.unwrap_or_default()
+        let brokers = cluster
+            .into_iter()
+            .flat_map(|(_, connected)| &connected.brokers);
+        let versions = brokers.map(|(_, connection)| Version::of_broker(connection));
+        versions.min().unwrap_or_default()
     };
     needed(config, extras, version_of)
 }
@@ -174,48 +184,66 @@ fn connection<'r>(reached: &'r Reached<'_>, account: &Account<'_>) -> Option<&'r
     Some(connected)
 }
 
-/// Returns the scripts printed below the table of `check`. A cluster where nothing is missing gets
-/// none, because with `allow.everyone.if.no.acl.found=true` new ACLs would lock out its other
-/// clients.
+/// Returns the scripts printed below the table of `check`, for the clusters on which a permission is
+/// missing. Adds a row if that is unknown.
 pub(super) async fn lacking(
     sites: &Sites,
     options: &GrantOptions,
     reached: &Reached<'_>,
-    has_findings: bool,
+    report: &mut CheckReport,
 ) -> Vec<Script> {
+    const CHECK: &str = "rights";
+
     let config = &sites.own;
+    let has_failed = report.has(CheckResult::Fail);
     let mut scripts = Vec::new();
     // If all checks passed and no optional operation was asked for, print no script. An
     // administrator may deliberately have granted less than it would, such as single topics instead
     // of a whole pattern.
-    if !has_findings && options.extras == Extras::default() {
+    if !has_failed && !report.has(CheckResult::Warn) && options.extras == Extras::default() {
         return scripts;
     }
 
     for mut account in accounts(config, options.extras, reached) {
-        // IAM has no ACL commands, and the rows already name the missing permissions.
-        if !account.tools().has_iam()
-            && let Some(connected) = connection(reached, &account)
-        {
-            let missing = observed::missing(connected, &account.permissions).await;
-            if !missing.is_empty() && observed::acl_support(connected).await == AclSupport::Acls {
-                if observed::default_access(connected).await == DefaultAccess::Open {
-                    account.permissions = missing.clone();
-                }
-                scripts.push(Script {
-                    missing,
-                    shortcut: shortcut(sites, &account, options),
-                    ..Script::new(config, &account, options)
-                });
-            }
+        let Some(connected) = connection(reached, &account) else {
+            continue;
+        };
+        // Without ACLs there are no commands, and the rows already name the missing permissions.
+        if account.tools().has_iam() || acl_support(connected).await != AclSupport::Acls {
+            continue;
         }
+
+        let cluster = account.cluster();
+        let observed = observe(config, connected, &mut account.permissions).await;
+        if observed.failure.is_some()
+            && let Some(found) = note_about(&cluster, &observed)
+        {
+            report.warn(CHECK, "all", found, "check again");
+        }
+        if observed.missing.is_empty() {
+            continue;
+        }
+
+        let script = Script {
+            shortcut: shortcut(sites, &account, options),
+            missing: observed.missing,
+            ..Script::new(config, &account, options, &observed.guarded)
+        };
+        if sites.other.is_some() && !has_failed {
+            let found = format!(
+                "permissions for a drill, a switch or a repair are missing on {cluster}: {}",
+                some(&script.missing.in_words())
+            );
+            let remedy = Remedy::with_grant(&account.tools(), "run the commands below".to_owned());
+            report.warn(CHECK, "all", found, remedy);
+        }
+        scripts.push(script);
     }
     scripts
 }
 
 /// Returns a one-line remedy that pipes one cluster's script into a shell. `None` with several
-/// mirrors: `--side source` would also select the sources that lack nothing, where new ACLs can
-/// lock out other clients.
+/// mirrors, because `--side source` would select all their sources.
 fn shortcut(sites: &Sites, account: &Account<'_>, options: &GrantOptions) -> Option<String> {
     if sites.own.mirrors.len() > 1 {
         return None;
@@ -302,83 +330,43 @@ pub async fn grants(config: &Config, options: &GrantOptions) -> Grants {
     Grants { notes, ..grants }
 }
 
-/// Adds Describe on all topics of a source. During a migration, `status` can then warn if a
-/// consumer group that is about to move reads a topic that is not mirrored. If this ACL could lock
-/// out other clients, returns the command as shell comments instead.
-async fn reveal_all_topics(
-    config: &Config,
-    account: &mut Account<'_>,
-    options: &GrantOptions,
-    connected: Option<&Connected>,
-) -> Vec<String> {
-    let on_topics = account.permissions.of(Kind::Topic);
-    if on_topics.iter().any(|(scope, _)| **scope == Scope::All) {
-        return Vec::new();
+/// Whether the cluster supports ACLs. If it does not, `kafka-acls.sh` would fail.
+async fn acl_support(connected: &Connected) -> AclSupport {
+    match connected.any().await {
+        Ok(connection) => acls::acl_support(&connection, connected.time_limit).await,
+        Err(_) => AclSupport::Acls,
     }
-
-    let is_closed = match connected {
-        _ if account.tools().has_iam() => true,
-        Some(connected) => observed::are_topics_closed(connected).await,
-        None => false,
-    };
-    if is_closed {
-        account
-            .permissions
-            .add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
-        return Vec::new();
-    }
-
-    let mut optional = Account {
-        endpoint: account.endpoint,
-        permissions: Permissions::default(),
-    };
-    optional
-        .permissions
-        .add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
-
-    let purpose = "To let truemirror name the topics that it does not mirror, also run this, unless \
-                   the cluster has allow.everyone.if.no.acl.found=true:";
-    let lines = [purpose.to_owned()].into_iter();
-    let lines = lines.chain(Script::new(config, &optional, options).commands);
-    lines.map(|line| format!("# {line}")).collect()
 }
 
-/// Drops the permissions that the cluster cannot accept as ACLs, or that would lock out other
-/// clients. Returns a note that explains this.
-async fn fit_to_cluster(connected: &Connected, account: &mut Account<'_>) -> Option<String> {
+/// The note printed instead of a script for a cluster without ACLs.
+async fn note_without_acls(connected: &Connected, account: &Account<'_>) -> Option<String> {
     let cluster = account.cluster();
-    match observed::acl_support(connected).await {
-        AclSupport::Acls => {}
-        AclSupport::NoAuthorizer => {
-            account.permissions = Permissions::default();
-            return Some(format!("{cluster} has no authorizer and needs no ACLs"));
-        }
-        AclSupport::NoApi => {
-            let permissions = std::mem::take(&mut account.permissions)
-                .in_words()
-                .join("\n  ");
-            return Some(format!(
-                "{cluster} does not support ACL requests, so grant these permissions with its \
-                 operator's tools:\n  {permissions}"
-            ));
-        }
+    match acl_support(connected).await {
+        AclSupport::Acls => None,
+        AclSupport::NoAuthorizer => Some(format!("{cluster} has no authorizer and needs no ACLs")),
+        AclSupport::NoApi => Some(format!(
+            "{cluster} does not support ACL requests, so grant these permissions with its \
+             operator's tools:\n  {}",
+            account.permissions.in_words().join("\n  ")
+        )),
     }
+}
 
-    let missing = observed::missing(connected, &account.permissions).await;
-    if observed::default_access(connected).await == DefaultAccess::Open {
-        account.permissions = missing;
+/// Says what is known about the missing permissions, unless the script speaks for itself.
+fn note_about(cluster: &str, observed: &Observed) -> Option<String> {
+    if let Some(cause) = &observed.failure {
         return Some(format!(
-            "{cluster} allows everyone to use a resource without ACLs, so only the missing \
-             permissions are printed: further ACLs would lock out other clients"
+            "cannot tell which permissions are missing on {cluster}: {cause}"
         ));
     }
-    missing.is_empty().then(|| {
-        format!(
-            "no permissions are missing on {cluster}. If it has \
-             allow.everyone.if.no.acl.found=true, do not run its commands: they would lock out \
-             other clients"
-        )
-    })
+
+    let limit = if observed.has_unreported {
+        ", as far as its brokers report them"
+    } else {
+        ""
+    };
+    let is_complete = observed.missing.is_empty();
+    is_complete.then(|| format!("no permissions are missing on {cluster}{limit}"))
 }
 
 /// The script or a note for each cluster.
@@ -395,34 +383,52 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
 
         let cluster = account.cluster();
         let connected = connection(reached, &account);
-        let mut comments = Vec::new();
+        // During a migration, `status` can then warn if a consumer group that is about to move
+        // reads a topic that is not mirrored.
         if options.is_for_migration && account.endpoint.side == Side::Source {
-            comments = reveal_all_topics(config, &mut account, options, connected).await;
+            account
+                .permissions
+                .add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
         }
 
+        let mut guarded = Guarded::default();
         if account.tools().has_iam() {
-            notes.push(policy_note(
-                &cluster,
-                &Script::new(config, &account, options).commands,
-            ));
+            let script = Script::new(config, &account, options, &guarded);
+            notes.push(policy_note(&cluster, &script.commands));
             continue;
         }
         if let Some(connected) = connected {
-            notes.extend(fit_to_cluster(connected, &mut account).await);
-            if account.permissions.is_empty() {
+            if let Some(note) = note_without_acls(connected, &account).await {
+                notes.push(note);
                 continue;
             }
+            let observed = observe(config, connected, &mut account.permissions).await;
+            notes.extend(note_about(&cluster, &observed));
+            guarded = observed.guarded;
         }
 
         if !options.is_for_strimzi {
-            let commands = Script::new(config, &account, options).commands;
-            scripts.push([commands, comments].concat().join("\n"));
+            let script = Script::new(config, &account, options, &guarded);
+            if script.commands.iter().any(|line| line.starts_with('#')) {
+                notes.push(format!(
+                    "some commands for {cluster} are only comments, because they could lock out \
+                     other clients"
+                ));
+            }
+            scripts.push(script.commands.join("\n"));
             continue;
         }
 
-        let spec = account.permissions.strimzi_spec();
+        // truemirror cannot connect until its `KafkaUser` exists, so that user must be complete.
+        let spec = match connected {
+            Some(_) => account.permissions.strimzi_spec(&guarded),
+            None => {
+                let spec = account.permissions.strimzi_spec(&Guarded::everything());
+                format!("{}\n{spec}", FIRST_ACL_WARNING.join("\n"))
+            }
+        };
         scripts.push(format!("---\n# For the KafkaUser on {cluster}\n{spec}"));
-        if grant_at_controllers(config, &account, options).is_some() {
+        if tools_for_controllers(config, &account, options).is_some() {
             notes.push(format!(
                 "the user of [destination.takeover.security] also needs ClusterAction on {cluster}"
             ));
@@ -448,15 +454,15 @@ mod tests {
                     [\"127.0.0.1:2\"]\n[mirror.topics]\ninclude = [\"t\"]\n";
         let config = Config::parse("f", text, None).unwrap();
         let printed = printed(&config, &GrantOptions::default(), &[]).await;
-        let start = "kafka-acls.sh --bootstrap-server 127.0.0.1:2 ";
-        let mut lines = printed.script.split('\n');
+        let start = "# kafka-acls.sh --bootstrap-server 127.0.0.1:2 ";
+        let mut lines = printed.script.lines().skip(FIRST_ACL_WARNING.len());
         assert!(lines.all(|line| line.starts_with(start)), "{printed:?}");
-        assert_eq!(printed.notes.len(), 1, "{printed:?}");
+        assert_eq!(printed.notes.len(), 2, "{printed:?}");
         for words in [
             "the destination 127.0.0.1:1 uses IAM, so grant the permissions in a policy",
             "\n  allow Alter, DescribeConfigs on the cluster in the IAM policy",
         ] {
-            assert!(printed.notes[0].contains(words), "{printed:?}");
+            assert!(printed.notes[1].contains(words), "{printed:?}");
         }
     }
 }

@@ -10,9 +10,13 @@ use truemirror_domain::topics::drill;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, TRANSACTIONAL_PREFIX, rescue_prefix};
 use truemirror_inventory::Endpoint;
+use truemirror_kafka::admin::permissions::accepts_markers_with_alter;
+use truemirror_kafka::cluster::grants::Kind;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
+use truemirror_kafka::consumer_groups::configs::knows_group_configs;
+use truemirror_kafka::network::connection::Connection;
 
-use super::permissions::{Kind, Permissions};
+use super::permissions::Permissions;
 use super::table::{PERMISSIONS, Resource, When};
 
 /// Records that a repair removes are first saved to a *rescue topic*, which is named after the
@@ -29,6 +33,18 @@ pub(super) enum Version {
     Before4,
     #[default]
     Current,
+}
+
+impl Version {
+    pub(super) fn of_broker(connection: &Connection) -> Self {
+        if knows_group_configs(connection) {
+            Self::Current
+        } else if accepts_markers_with_alter(connection) {
+            Self::Before4
+        } else {
+            Self::Before3_8
+        }
+    }
 }
 
 /// Operations that need permissions beyond those for mirroring.
@@ -57,7 +73,7 @@ pub(super) struct Account<'c> {
 
 impl Account<'_> {
     pub(super) fn tools(&self) -> Tools {
-        Tools::new(&self.endpoint.options()).without_prefix()
+        Tools::new(&self.endpoint.options())
     }
 
     /// The name of the cluster. Without one, its address tells several sources apart.
@@ -242,8 +258,13 @@ fn rescue_scope(topics: &Scope) -> Scope {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_kafka::admin::permissions::OPERATIONS;
+    use truemirror_kafka::cluster::grants::Guarded;
+
     use super::*;
 
+    const START: &str =
+        "kafka-acls.sh --bootstrap-server b:9092 --add --allow-principal User:ANONYMOUS ";
     const CONFIG: &str = "[destination]\nbootstrap_servers = [\"d:9092\"]\n[[mirror]]\nname = \
                           \"m\"\n[mirror.source]\nbootstrap_servers = \
                           [\"s:9092\"]\n[mirror.topics]\n";
@@ -254,9 +275,10 @@ mod tests {
         let config = Config::parse("f", text, None).unwrap();
         let of_account = |account: &Account<'_>| -> Vec<String> {
             let tools = Tools::example(account.endpoint.side);
-            let start = tools.grant(&[], &[]) + " ";
-            let all = account.permissions.commands(&tools).into_iter();
-            all.map(|command| command.replace(&start, "")).collect()
+            let all = account.permissions.commands(&tools, &Guarded::everything());
+            all.iter()
+                .map(|command| command.replace(START, ""))
+                .collect()
         };
         let accounts = needed(&config, extras, |_| version);
         accounts.iter().map(of_account).collect()
@@ -273,6 +295,15 @@ mod tests {
                 .replace(copy, "COPY");
         }
         all
+    }
+
+    #[test]
+    fn every_operation_of_the_table_can_be_printed() {
+        for row in PERMISSIONS {
+            for operation in [row.source, row.destination].concat() {
+                assert!(OPERATIONS.contains(&operation), "{operation:?}");
+            }
+        }
     }
 
     #[test]

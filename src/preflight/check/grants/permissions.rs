@@ -5,60 +5,31 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use truemirror_config::Scope;
-use truemirror_kafka::admin::permissions::{
-    ALTER, ALTER_CONFIGS, CLUSTER_ACTION, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS, Operation,
-    READ, WRITE,
-};
-use truemirror_kafka::cluster::tools::{PREFIXED, Tools, in_prose};
+use truemirror_kafka::admin::permissions::{OPERATIONS, Operation, operation_names};
+use truemirror_kafka::cluster::grants::{AclResource, FIRST_ACL_WARNING, Grant, Guarded, Kind};
+use truemirror_kafka::cluster::tools::{Tools, in_prose};
 
-/// The order of operations in a command.
-const ORDER: [Operation; 9] = [
-    CREATE,
-    WRITE,
-    READ,
-    DELETE,
-    DESCRIBE,
-    ALTER,
-    CLUSTER_ACTION,
-    ALTER_CONFIGS,
-    DESCRIBE_CONFIGS,
-];
-
-/// The type of a resource.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::check) enum Kind {
-    Topic,
-    Group,
-    TransactionalId,
-    /// Its scope is [`Scope::All`].
-    Cluster,
-}
-
-impl Kind {
-    /// The name in a `KafkaUser`.
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Topic => "topic",
-            Self::Group => "group",
-            Self::TransactionalId => "transactionalId",
-            Self::Cluster => "cluster",
-        }
-    }
-}
-
-/// The operations on each resource. Bit N stands for the operation with Kafka's code N.
+/// The operations on each resource, with one bit for each operation code.
 #[derive(Clone, Debug, Default)]
-pub(in crate::check) struct Permissions(BTreeMap<(Kind, Scope), u32>);
+pub(in crate::check) struct Permissions(BTreeMap<AclResource, i32>);
 
 impl Permissions {
-    pub(in crate::check) fn add(&mut self, kind: Kind, scopes: &[Scope], operations: &[Operation]) {
+    pub(super) fn add(&mut self, kind: Kind, scopes: &[Scope], operations: &[Operation]) {
         // The pattern `[*]` matches no topic, but an ACL for the name `*` applies to all topics.
         let is_possible = |scope: &&Scope| kind != Kind::Topic || scope.can_have_topics();
-        for scope in scopes.iter().filter(is_possible) {
-            for operation in operations {
-                *self.0.entry((kind, scope.clone())).or_default() |= 1_u32 << operation.code;
-            }
+        for scope in scopes.iter().filter(is_possible).cloned() {
+            self.add_resource(&AclResource { kind, scope }, operations);
         }
+    }
+
+    pub(super) fn add_resource(&mut self, resource: &AclResource, operations: &[Operation]) {
+        for operation in operations {
+            *self.0.entry(resource.clone()).or_default() |= operation.bit();
+        }
+    }
+
+    pub(super) fn resources(&self) -> impl Iterator<Item = &AclResource> {
+        self.0.keys()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -66,38 +37,46 @@ impl Permissions {
     }
 
     /// The resources of one type, with their operations.
-    pub(super) fn of(&self, kind: Kind) -> Vec<(&Scope, Vec<Operation>)> {
-        self.0
-            .iter()
-            .filter(|((resource_kind, _), _)| *resource_kind == kind)
-            .map(|((_, scope), bits)| (scope, operations(*bits)))
+    pub(super) fn of(&self, kind: Kind) -> Vec<(&AclResource, Vec<Operation>)> {
+        let of_kind = self.0.iter().filter(|(resource, _)| resource.kind == kind);
+        of_kind
+            .map(|(resource, bits)| (resource, operations(*bits)))
             .collect()
     }
 
-    /// The operations that wider scopes already allow on all names of `scope`.
-    fn inherited_bits(&self, kind: Kind, scope: &Scope) -> u32 {
-        scope
-            .wider()
-            .into_iter()
-            .filter_map(|wider| self.0.get(&(kind, wider)))
-            .fold(0, |union, bits| union | bits)
+    /// The permissions on the guarded resources, and those on all others.
+    pub(super) fn split(&self, guarded: &Guarded) -> (Self, Self) {
+        let all = self.0.clone().into_iter();
+        let (safe, unproved) = all.partition(|(resource, _)| guarded.has(resource));
+        (Self(safe), Self(unproved))
+    }
+
+    /// The operations that wider scopes already allow on all names of `resource`.
+    pub(super) fn inherited(&self, resource: &AclResource) -> Vec<Operation> {
+        let kind = resource.kind;
+        let wider = resource.scope.wider().into_iter();
+        let bits = wider.filter_map(|scope| self.0.get(&AclResource { kind, scope }));
+        operations(bits.fold(0, |union, bits| union | bits))
     }
 
     /// Leaves out a resource if wider scopes have all of its operations.
-    fn essential(&self) -> impl Iterator<Item = (&(Kind, Scope), &u32)> {
-        let all = self.0.iter();
-        all.filter(|((kind, scope), bits)| **bits & !self.inherited_bits(*kind, scope) != 0)
+    fn essential(&self) -> impl Iterator<Item = (&AclResource, &i32)> {
+        self.0.iter().filter(|(resource, bits)| {
+            let inherited = self.inherited(resource);
+            !operations(**bits).iter().all(|one| inherited.contains(one))
+        })
     }
 
     /// A text for each resource, such as `Read/Write on topic payments-*`.
-    pub(in crate::check) fn in_words(&self) -> Vec<String> {
+    pub(super) fn in_words(&self) -> Vec<String> {
         let mut texts = Vec::new();
-        for ((kind, scope), bits) in self.essential() {
+        for (AclResource { kind, scope }, bits) in self.essential() {
+            let noun = type_name(*kind);
             let resource = match (kind, scope) {
                 (Kind::Cluster, _) => "the cluster".to_owned(),
-                (_, Scope::All) => format!("every {}", kind.name()),
-                (_, Scope::Prefix(prefix)) => format!("{} {}*", kind.name(), in_prose(prefix)),
-                (_, Scope::Name(name)) => format!("{} {}", kind.name(), in_prose(name)),
+                (_, Scope::All) => format!("every {noun}"),
+                (_, Scope::Prefix(prefix)) => format!("{noun} {}*", in_prose(prefix)),
+                (_, Scope::Name(name)) => format!("{noun} {}", in_prose(name)),
             };
             texts.push(format!("{} on {resource}", names(*bits).join("/")));
         }
@@ -113,7 +92,7 @@ impl Permissions {
             return list;
         }
 
-        let kinds = self.0.keys().map(|(kind, _)| match kind {
+        let kinds = self.0.keys().map(|resource| match resource.kind {
             Kind::Topic => "topics",
             Kind::Group => "consumer groups",
             Kind::TransactionalId => "transactions",
@@ -124,10 +103,27 @@ impl Permissions {
         format!("permissions on {}", kinds.join(", on "))
     }
 
-    /// The part of a `KafkaUser` that grants these permissions, as YAML.
-    pub(super) fn strimzi_spec(&self) -> String {
-        let mut yaml = "spec:\n  authorization:\n    type: simple\n    acls:".to_owned();
-        for ((kind, scope), bits) in self.essential() {
+    /// The part of a `KafkaUser` that grants these permissions, as YAML. The ACLs on resources that
+    /// are not `guarded` are comments.
+    pub(super) fn strimzi_spec(&self, guarded: &Guarded) -> String {
+        let (safe, unproved) = self.split(guarded);
+        let mut lines = vec!["spec:\n  authorization:\n    type: simple\n    acls:".to_owned()];
+        lines.extend(safe.strimzi_acls());
+        if !unproved.is_empty() {
+            lines.extend(FIRST_ACL_WARNING.map(str::to_owned));
+            lines.extend(
+                unproved
+                    .strimzi_acls()
+                    .iter()
+                    .map(|line| format!("#{line}")),
+            );
+        }
+        lines.join("\n")
+    }
+
+    fn strimzi_acls(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (AclResource { kind, scope }, bits) in self.essential() {
             // JSON strings are valid in YAML.
             let name = serde_json::Value::from(scope.name());
             let fields = match (kind, scope) {
@@ -135,57 +131,47 @@ impl Permissions {
                 (_, Scope::Prefix(_)) => format!(", name: {name}, patternType: prefix"),
                 (_, Scope::Name(_) | Scope::All) => format!(", name: {name}"),
             };
-            yaml += &format!("\n      - resource: {{type: {}{fields}}}", kind.name());
-            yaml += &format!("\n        operations: [{}]", names(*bits).join(", "));
+            lines.push(format!(
+                "      - resource: {{type: {}{fields}}}",
+                type_name(*kind)
+            ));
+            lines.push(format!("        operations: [{}]", names(*bits).join(", ")));
         }
-        yaml
+        lines
     }
 
-    /// One command for all resources with the same type, pattern type and operations, because
-    /// Kafka's tool takes seconds to start.
-    pub(in crate::check) fn commands(&self, tools: &Tools) -> Vec<String> {
-        let mut resources_by_command: BTreeMap<Command, Vec<&str>> = BTreeMap::new();
-        for ((kind, scope), bits) in self.essential() {
-            let command = Command {
-                kind: *kind,
-                operation_bits: Reverse(*bits),
-                is_prefixed: matches!(scope, Scope::Prefix(_)),
-            };
-            let resources = resources_by_command.entry(command).or_default();
-            match kind {
-                Kind::Topic => resources.extend(["--topic", scope.name()]),
-                Kind::Group => resources.extend(["--group", scope.name()]),
-                Kind::TransactionalId => resources.extend(["--transactional-id", scope.name()]),
-                Kind::Cluster => resources.push("--cluster"),
-            }
+    /// The lines of the script. A wider scope that is only a comment does not replace a narrower
+    /// one that can be granted.
+    pub(super) fn commands(&self, tools: &Tools, guarded: &Guarded) -> Vec<String> {
+        let (safe, unproved) = self.split(guarded);
+        let mut by_command: BTreeMap<_, Vec<AclResource>> = BTreeMap::new();
+        for (resource, bits) in safe.essential().chain(unproved.essential()) {
+            let resources = by_command.entry((resource.kind, Reverse(*bits)));
+            resources.or_default().push(resource.clone());
         }
 
-        let mut commands = Vec::new();
-        for (command, mut resources) in resources_by_command {
-            if command.is_prefixed {
-                resources.extend(PREFIXED);
-            }
-            let Reverse(bits) = command.operation_bits;
-            commands.push(tools.grant(&names(bits), &resources));
-        }
-        commands
+        let grants = by_command.into_iter();
+        let grants =
+            grants.map(|((_, Reverse(bits)), resources)| Grant::new(&names(bits), resources));
+        tools.grant_lines(&Vec::from_iter(grants), guarded)
     }
 }
 
-/// What the resources of one command have in common. The fields give the order of the commands.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Command {
-    kind: Kind,
-    operation_bits: Reverse<u32>,
-    is_prefixed: bool,
+/// The name in a `KafkaUser`.
+const fn type_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Topic => "topic",
+        Kind::Group => "group",
+        Kind::TransactionalId => "transactionalId",
+        Kind::Cluster => "cluster",
+    }
 }
 
-fn operations(bits: u32) -> Vec<Operation> {
-    let is_set = |operation: &Operation| (bits >> operation.code) & 1 == 1;
-    ORDER.into_iter().filter(is_set).collect()
+fn operations(bits: i32) -> Vec<Operation> {
+    let is_set = |operation: &Operation| bits & operation.bit() != 0;
+    OPERATIONS.into_iter().filter(is_set).collect()
 }
 
-fn names(bits: u32) -> Vec<&'static str> {
-    let operations = operations(bits).into_iter();
-    operations.map(|operation| operation.name).collect()
+fn names(bits: i32) -> Vec<&'static str> {
+    operation_names(&operations(bits))
 }

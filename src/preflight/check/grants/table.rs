@@ -6,7 +6,7 @@
 use truemirror_domain::side::Side;
 use truemirror_kafka::admin::permissions::{
     ALTER, ALTER_CONFIGS, CLUSTER_ACTION, COPY, CREATE, DELETE, DESCRIBE, DESCRIBE_CONFIGS,
-    IDEMPOTENT_WRITE, ORIGINAL, Operation, READ, WRITE,
+    IDEMPOTENT_WRITE, ORIGINAL, OWN_STATE_TOPIC, Operation, READ, WRITE,
 };
 
 /// The operations that a mirror needs on a resource, on each of its clusters.
@@ -118,7 +118,7 @@ pub const PERMISSIONS: &[Permission] = &[
         when: When::Always,
         on: Resource::StateTopic,
         source: &[READ, DESCRIBE],
-        destination: &[CREATE, WRITE, READ, DESCRIBE, DESCRIBE_CONFIGS],
+        destination: OWN_STATE_TOPIC,
     },
     Permission {
         when: When::Always,

@@ -101,7 +101,7 @@ fn unreadable_row(
 
     let command = connected
         .tools
-        .grant(&["DescribeConfigs"], &["--group", group]);
+        .grant_denied(&["DescribeConfigs"], &["--group", group]);
     let row = clusters.row(WHAT, group, Action::Leave);
     row.remark(format!("{message}; {command}"))
 }

@@ -61,7 +61,7 @@ fn add_moved_groups(clusters: &MirrorClusters<'_>, moved: &MovedGroups, rows: &m
             let grant = clusters
                 .destination
                 .tools
-                .grant(&["Read"], &["--group", group]);
+                .grant_denied(&["Read"], &["--group", group]);
             let row = clusters.row(offsets::WHAT, &**group, Action::ByHand);
             rows.push(row.remark(format!(
                 "if it consumes a topic that is repaired, it may skip records; {grant}"

@@ -264,7 +264,9 @@ async fn at_source(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -> AtSo
                 Err(code) => {
                     let mut remark = format!("on {}: {code}", clusters.source.name());
                     if code == ErrorCode::GROUP_AUTHORIZATION_FAILED {
-                        let command = connected.tools.grant(&["Describe"], &["--group", &group]);
+                        let command = connected
+                            .tools
+                            .grant_denied(&["Describe"], &["--group", &group]);
                         remark = format!("{remark}; {command}");
                     }
                     let row = clusters.row(WHAT, &*group, Action::Unknown);

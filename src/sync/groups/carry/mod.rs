@@ -333,9 +333,11 @@ impl Carrier {
         Some(format!(
             "these groups consume a mirrored topic on the source, and may skip records if they \
              move to the original, because truemirror is not authorized to commit their offsets \
-             there: {}; {}",
+             there: {}; grant Read on {}: {}",
             abridged(&shown, SHOWN_NAMES),
-            context.destination.tools().remedy(&["Read"], &resources)
+            context.destination.name(),
+            // The denial does not show which of these resources is guarded.
+            context.destination.tools().grant(&["Read"], &resources)
         ))
     }
 }

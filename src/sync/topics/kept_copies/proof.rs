@@ -13,6 +13,7 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::topics::kept_copy::{Consumers, MirrorWideFacts};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::delete_topic;
+use truemirror_kafka::cluster::grants::with_flag;
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_kafka::consumer_groups::readers::{Readers, reading_groups};
 use truemirror_removal::ClusterGroupOffsets;
@@ -44,11 +45,12 @@ impl FreshFacts {
         let consumer_offsets =
             ClusterGroupOffsets::read(destination, context.request_timeout).await?;
         if !consumer_offsets.hidden.is_empty() {
+            let groups = with_flag("--group", &consumer_offsets.hidden);
             return Err(StepError::refusal(format!(
                 "truemirror may not read the offsets of {} on {}; {}",
                 abridged(&consumer_offsets.hidden, 5),
                 destination.name(),
-                destination.tools().remedy(&["Describe"], &["--group", "*"])
+                destination.tools().remedy(&["Describe"], &groups)
             )));
         }
 
