@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use truemirror_domain::types::TopicPartition;
 
 use super::play;
@@ -39,6 +39,15 @@ async fn recreate(stage: &mut Stage, records: i64) {
         produce(&stage.east, TOPIC, records);
     }
     stage.settle().await;
+}
+
+async fn await_status(stage: &Stage, words: &str) {
+    let shown = async {
+        while !stage.run(WEST, "status").await.stdout.contains(words) {
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    timeout(Duration::from_mins(5), shown).await.expect(words);
 }
 
 fn start_consumer(cluster: &Kafka) {
@@ -265,6 +274,30 @@ fn the_undo_of_a_recreated_topic_survives_a_restart_before_its_repair() {
         stage.start(EAST).await;
 
         stage.operate(EAST, &format!("recover {topic}")).await;
+        assert_eq!(log_of(&stage.east, TOPIC).committed().len(), 100);
+    });
+}
+
+#[test]
+fn an_undo_works_for_a_topic_that_the_reverse_mirror_has_mirrored_before() {
+    const START: &str = "start --mirror west-to-east --topics orders --yes";
+
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.operate(WEST, "switch --to west --yes").await;
+        stage.operate(EAST, "switch --to east --yes").await;
+
+        // The undo follows so soon that the reverse mirror still knows the old topic.
+        stage.east.change(|state| {
+            state.delete_topic(TOPIC);
+            state.create_topic(TOPIC, 1, Configs::new());
+        });
+        await_status(stage, "not replaced automatically").await;
+        stage.expect(WEST, UNDO, 0, "1 topic writable").await;
+        await_status(stage, "to complete the undo").await;
+        stage.operate(EAST, START).await;
+
+        stage.operate(EAST, SWITCH_BACK).await;
         assert_eq!(log_of(&stage.east, TOPIC).committed().len(), 100);
     });
 }

@@ -215,10 +215,11 @@ impl Topic {
             TopicIdentity::Recreated { found, .. } if recorded == Some(found) => {
                 self.on_renewed(context, found, effects);
             }
-            // The known id is from an earlier turn. This mirror has already compared the new topic,
-            // and has stored that it differs.
-            TopicIdentity::Recreated { found, .. } if self.has_diverged_in(context, found) => {
-                self.entry.destination_topic_id = found;
+            // The topic's owners have deleted or replaced it since it was stopped. This is safe to
+            // accept, because both logs are compared before anything is appended.
+            _ if self.is_known_from_earlier_turn(context) => {
+                self.phase.apply(Change::CopyGivenUp);
+                self.hold_wanted = false;
                 self.last_copy = CopySighting::Same;
                 return ListedIdentity::Same;
             }
@@ -242,9 +243,23 @@ impl Topic {
         ListedIdentity::Other
     }
 
-    fn has_diverged_in(&self, context: &Context, topic_id: TopicId) -> bool {
-        let mut divergences = self.states(context).filter_map(|value| value.divergence);
-        divergences.any(|divergence| divergence.differs_in(topic_id))
+    /// True if the known destination topic was stopped, and this mirror has not compared or held it
+    /// since.
+    fn is_known_from_earlier_turn(&self, context: &Context) -> bool {
+        let known = self.entry.destination_topic_id;
+        let is_stopped = |record: TopicValue| {
+            record.destination_topic_id == known && record.current_ids().is_none()
+        };
+        let has_compared = |value: PartitionValue| {
+            value.state == PartitionState::Mirroring
+                || value
+                    .divergence
+                    .is_some_and(|divergence| divergence.destination_topic_id == known)
+        };
+
+        !self.is_held()
+            && context.record(&self.name).is_some_and(is_stopped)
+            && !self.states(context).any(has_compared)
     }
 
     /// True if nothing was compared or copied since the whole topic was stopped. A source topic
