@@ -367,6 +367,7 @@ impl MirrorBuilder<'_> {
             jobs.push(groups::configs::run(
                 context.clone(),
                 filter,
+                mirror.topics.filter.clone(),
                 mirror.groups.interval,
             ));
         }
@@ -428,7 +429,12 @@ impl MirrorBuilder<'_> {
         }
         if mirror.quotas.sync {
             let client_id = self.config.destination.connection.client_id.as_str();
-            jobs.push(quotas::run(context.clone(), client_id.into()));
+            let filter = mirror.acls.filter.clone();
+            jobs.push(quotas::run_in_scope(
+                context.clone(),
+                client_id.into(),
+                filter,
+            ));
         } else {
             jobs.push(quotas::withdraw_claims(context.clone()));
         }

@@ -4,7 +4,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use truemirror_domain::access::acls::{AclRule, Operation, Permission, ResourceType};
+use truemirror_domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use truemirror_domain::access::scope::{Inclusion, Selection};
 use truemirror_domain::topics::read_only;
 
 use super::{NamePatterns, PatternError, TopicFilter};
@@ -32,8 +33,10 @@ pub enum AclPatternError {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct AclFilter {
     includes: Vec<Include>,
-    /// The mirrored topics.
+    /// The mirrored topics. Without any patterns, as in a filter that a program has built, all
+    /// topics count as mirrored.
     mirrored: TopicFilter,
+    excluded_groups: NamePatterns,
 }
 
 /// `resourceType;resourceName;operation;permissionType;principal`. A missing field matches
@@ -46,6 +49,8 @@ struct Include {
     operation: Option<Operation>,
     permission: Option<Permission>,
     principal: Option<NamePatterns>,
+    /// What the pattern says about the ACLs that it matches.
+    inclusion: Inclusion,
 }
 
 impl AclFilter {
@@ -62,8 +67,9 @@ impl AclFilter {
     /// Sets the mirrored topics. The filter never selects an ACL that denies Write on them to all
     /// users. truemirror creates such an ACL on a source while that cluster is itself the
     /// destination of a mirror. A copy of the ACL would block all producers after a failover.
-    pub(super) fn set_mirrored(&mut self, topics: TopicFilter) {
+    pub(super) fn set_mirrored(&mut self, topics: TopicFilter, excluded_groups: NamePatterns) {
         self.mirrored = topics;
+        self.excluded_groups = excluded_groups;
     }
 
     /// True if the filter selects no ACL.
@@ -73,22 +79,11 @@ impl AclFilter {
 
     /// True if the filter selects this ACL. Pattern type and host do not matter.
     pub fn matches(&self, rule: &AclRule) -> bool {
-        let is_read_only =
-            read_only::topic_of(rule).is_some_and(|topic| self.mirrored.matches(topic));
-        let is_topic = rule.resource_type == ResourceType::Topic;
-        let closes_cycle = is_topic && self.mirrored.closes_cycle(&rule.resource_name);
-        if is_read_only || closes_cycle {
-            return false;
-        }
+        self.inclusion(rule) != Inclusion::Omitted
+    }
 
-        let name = if is_topic {
-            self.name_at_source(&rule.resource_name)
-        } else {
-            &rule.resource_name
-        };
-        self.includes
-            .iter()
-            .any(|include| include.matches(rule, name))
+    fn has_topic_patterns(&self) -> bool {
+        self.mirrored.include.texts().next().is_some()
     }
 
     /// Returns the resource name that a topic ACL has on the source. If mirrored topics get a name
@@ -102,6 +97,59 @@ impl AclFilter {
     }
 }
 
+impl Selection for AclFilter {
+    fn inclusion(&self, rule: &AclRule) -> Inclusion {
+        let is_read_only =
+            read_only::topic_of(rule).is_some_and(|topic| self.mirrored.matches(topic));
+        let is_topic = rule.resource_type == ResourceType::Topic;
+        let closes_cycle = is_topic && self.mirrored.closes_cycle(&rule.resource_name);
+        if is_read_only || closes_cycle {
+            return Inclusion::Omitted;
+        }
+
+        let name = if is_topic {
+            self.name_at_source(&rule.resource_name)
+        } else {
+            &rule.resource_name
+        };
+        let includes = self.includes.iter();
+        let matching = includes.filter(|include| include.matches(rule, name));
+        let inclusions = matching.map(|include| include.inclusion);
+        inclusions.max().unwrap_or(Inclusion::Omitted)
+    }
+
+    fn names_principal(&self, principal: &str) -> bool {
+        let mut patterns = self.includes.iter().flat_map(|include| &include.principal);
+        patterns.any(|pattern| names_principals(pattern) && pattern.matches(principal))
+    }
+
+    fn selects_topic(&self, name: &str) -> bool {
+        !self.has_topic_patterns() || self.mirrored.matches(name)
+    }
+
+    fn may_select_topic_with(&self, prefix: &str) -> bool {
+        !self.has_topic_patterns() || self.mirrored.may_match_with(prefix)
+    }
+
+    fn selects_all_topics(&self) -> bool {
+        !self.has_topic_patterns() || self.mirrored.include.matches_all()
+    }
+
+    fn excludes_groups_of(&self, rule: &AclRule) -> bool {
+        let name = &*rule.resource_name;
+        match rule.pattern_type {
+            PatternType::Literal if name == "*" => self.excluded_groups.matches_all(),
+            PatternType::Literal => self.excluded_groups.matches(name),
+            PatternType::Prefixed => self.excluded_groups.matches_all_with(name),
+        }
+    }
+}
+
+/// False for a pattern such as `User:.*`, which stands for everybody.
+fn names_principals(pattern: &NamePatterns) -> bool {
+    !pattern.matches_all_with("User:")
+}
+
 impl fmt::Debug for AclFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.texts()).finish()
@@ -109,6 +157,17 @@ impl fmt::Debug for AclFilter {
 }
 
 impl Include {
+    /// True if the pattern names resources or principals. The cluster, delegation tokens and users
+    /// belong to no topic, so their resource type is enough to name them.
+    fn is_explicit(&self) -> bool {
+        use ResourceType::{Cluster, DelegationToken, User};
+
+        let name = self.resource_name.as_ref();
+        name.is_some_and(|name| !name.matches_all())
+            || self.principal.as_ref().is_some_and(names_principals)
+            || matches!(self.resource_type, Some(Cluster | DelegationToken | User))
+    }
+
     fn matches(&self, rule: &AclRule, resource_name: &str) -> bool {
         fn fits<T: PartialEq>(required: Option<T>, actual: T) -> bool {
             required.is_none_or(|required| required == actual)
@@ -142,7 +201,7 @@ impl FromStr for Include {
         let permission = next()?;
         let principal = next()?;
 
-        Ok(Self {
+        let mut include = Self {
             text: text.to_owned(),
             resource_type: parse_name(
                 resource_type,
@@ -159,7 +218,12 @@ impl FromStr for Include {
                 "permission type",
             )?,
             principal: parse_pattern(principal)?,
-        })
+            inclusion: Inclusion::General,
+        };
+        if include.is_explicit() {
+            include.inclusion = Inclusion::Named;
+        }
+        Ok(include)
     }
 }
 
@@ -193,8 +257,6 @@ fn parse_pattern(field: Option<&str>) -> Result<Option<NamePatterns>, AclPattern
 
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::access::acls::PatternType;
-
     use super::*;
 
     fn filter(texts: &[&str]) -> AclFilter {
@@ -223,7 +285,7 @@ mod tests {
         let mut filter = filter(&["*"]);
         let mut topics = TopicFilter::default();
         topics.include.push("orders").unwrap();
-        filter.set_mirrored(topics);
+        filter.set_mirrored(topics, NamePatterns::default());
         let [orders, others] = ["orders", "others"].map(|topic| read_only::rule(&topic.into()));
         assert!(!filter.matches(&orders));
         assert!(filter.matches(&others), "the mirror does not mirror it");
@@ -265,6 +327,19 @@ mod tests {
         };
         assert!(filter(&[r"TOPIC;\*"]).matches(&everywhere));
         assert!(!filter(&[r"TOPIC;\*"]).matches(&rule()));
+    }
+
+    #[test]
+    fn only_a_pattern_for_some_resources_or_principals_names_an_acl() {
+        for (includes, inclusion) in [
+            (&["TOPIC"][..], Inclusion::General),
+            (&["*;.*;WRITE;DENY;User:.*"], Inclusion::General),
+            (&["TOPIC", "TOPIC;pay.*"], Inclusion::Named),
+            (&["*;*;*;*;User:a.*"], Inclusion::Named),
+        ] {
+            let found = filter(includes).inclusion(&rule());
+            assert_eq!(found, inclusion, "{includes:?}");
+        }
     }
 
     #[test]

@@ -3,9 +3,12 @@
 //! simple patterns are matched by binary search instead of being compiled.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use regex::Regex;
+use regex_automata::hybrid::dfa::DFA;
+use regex_automata::util::start;
+use regex_automata::{Anchored, MatchKind};
 use regex_syntax::ast::ErrorKind;
 use regex_syntax::ast::parse::Parser;
 use truemirror_domain::topics::prefix::TopicPrefix;
@@ -31,7 +34,12 @@ struct Compiled {
     /// The patterns that need no regex engine, sorted by their `symbols`.
     simple: Vec<Simple>,
     regexes: Vec<(Arc<str>, Regex)>,
+    /// All `regexes` as one automaton, built on first use. `None` if one of them has none.
+    automaton: OnceLock<Option<DFA>>,
 }
+
+/// A name that only a pattern for all names matches.
+const ANY_NAME: &str = "\0";
 
 /// A pattern of literal characters and dots, optionally ending in `.*`. It needs no [`Regex`],
 /// which is large and slow to build.
@@ -67,6 +75,7 @@ impl NamePatterns {
             compile(pattern)?;
             let whole = compile(&format!("^(?:{pattern})$"))?;
             compiled.regexes.push((Arc::clone(&text), whole));
+            compiled.automaton = OnceLock::new();
         }
 
         compiled.texts.push(text);
@@ -90,6 +99,23 @@ impl NamePatterns {
             .chain(regex_matches.map(|(text, _)| &**text))
     }
 
+    /// True if a pattern such as `.*` matches all names.
+    pub fn matches_all(&self) -> bool {
+        self.matches(ANY_NAME)
+    }
+
+    /// True if the patterns match all names that begin with `prefix`.
+    pub fn matches_all_with(&self, prefix: &str) -> bool {
+        self.matches(prefix) && self.matches(&format!("{prefix}{ANY_NAME}"))
+    }
+
+    /// True if one of the patterns may match a name that begins with `prefix`.
+    pub fn may_match_with(&self, prefix: &str) -> bool {
+        let mut simple = self.compiled.simple.iter();
+        simple.any(|pattern| pattern.may_match_with(prefix))
+            || self.compiled.regex_may_match_with(prefix).unwrap_or(true)
+    }
+
     /// The patterns as they were written.
     pub fn texts(&self) -> impl Iterator<Item = &str> {
         self.compiled.texts.iter().map(|text| &**text)
@@ -100,6 +126,44 @@ impl NamePatterns {
     pub fn list_with(&self, more: impl IntoIterator<Item = String>) -> String {
         let texts = self.texts().map(str::to_owned).chain(more);
         format!("{:?}", Vec::from_iter(texts))
+    }
+}
+
+impl Simple {
+    fn may_match_with(&self, prefix: &str) -> bool {
+        let mut symbols = self.symbols.iter().copied();
+        for character in prefix.chars() {
+            match symbols.next() {
+                Some(ANY_REST) => return true,
+                Some(symbol) if symbol == ANY_CHAR || char::from(symbol) == character => {}
+                Some(_) | None => return false,
+            }
+        }
+        true
+    }
+}
+
+impl Compiled {
+    /// `None` if the automaton cannot tell.
+    fn regex_may_match_with(&self, prefix: &str) -> Option<bool> {
+        if self.regexes.is_empty() {
+            return Some(false);
+        }
+
+        let automaton = self.automaton.get_or_init(|| {
+            let patterns = Vec::from_iter(self.regexes.iter().map(|(_, regex)| regex.as_str()));
+            let config = DFA::config().match_kind(MatchKind::All);
+            DFA::builder().configure(config).build_many(&patterns).ok()
+        });
+        let automaton = automaton.as_ref()?;
+
+        let mut cache = automaton.create_cache();
+        let at_start = start::Config::new().anchored(Anchored::Yes);
+        let mut state = automaton.start_state(&mut cache, &at_start).ok()?;
+        for byte in prefix.bytes() {
+            state = automaton.next_state(&mut cache, state, byte).ok()?;
+        }
+        Some(!state.is_dead())
     }
 }
 
@@ -220,6 +284,13 @@ impl TopicFilter {
         self.patterns_select(copy) && !self.closes_cycle(copy)
     }
 
+    /// True if the mirror may select a topic, existing or not, whose destination name begins with
+    /// `start`.
+    pub fn may_match_with(&self, start: &str) -> bool {
+        let start = self.prefix.at_source(start);
+        self.include.may_match_with(start) && !self.exclude.matches_all_with(start)
+    }
+
     /// True if the source name of `copy` matches `include` and not `exclude`.
     pub fn patterns_select(&self, copy: &str) -> bool {
         let Some(original) = self.prefix.original(copy) else {
@@ -292,6 +363,28 @@ mod tests {
             patterns.push(text).unwrap();
         }
         patterns
+    }
+
+    #[test]
+    fn a_pattern_may_match_a_name_with_a_prefix_only_if_the_prefix_fits() {
+        for (pattern, fitting, others) in [
+            ("orders", "o orders", "pay orders-"),
+            ("shop-.*", "s shop- shop-x", "shops"),
+            ("a.b", "ax axb", "axc"),
+            ("orders|pay-[0-9]+", "ord pay- pay-12", "orders2 pay-x q"),
+            ("(?i)orders", "ORD", "X"),
+            // No automaton can be built for this pattern, so every prefix may fit.
+            (r"\borders", "ord pay", ""),
+        ] {
+            let mut patterns = NamePatterns::default();
+            patterns.push(pattern).unwrap();
+            for (prefixes, may_match) in [(fitting, true), (others, false)] {
+                for prefix in prefixes.split_whitespace() {
+                    let found = patterns.may_match_with(prefix);
+                    assert_eq!(found, may_match, "{pattern} with {prefix}");
+                }
+            }
+        }
     }
 
     #[test]

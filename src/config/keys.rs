@@ -333,7 +333,8 @@ fn read_mirror(
         is_paired: pair.is_some(),
     };
     let topics = section.read("topics", |topics| read_topics(topics, outer_keys));
-    let acls = section.read("acls", |acls| read_acls(acls, &topics.filter));
+    let groups = section.read("groups", read_groups);
+    let acls = section.read("acls", |acls| read_acls(acls, &topics.filter, &groups));
 
     Mirror {
         pair,
@@ -350,7 +351,7 @@ fn read_mirror(
         ),
         source: section.read("source", |source| read_source(source, destination)),
         topics,
-        groups: section.read("groups", read_groups),
+        groups,
         acls,
         quotas: section.read("quotas", read_quotas),
         fetch: section.read("fetch", |fetch| {
@@ -446,10 +447,10 @@ fn read_groups(section: &Section<'_>) -> Groups {
     }
 }
 
-fn read_acls(section: &Section<'_>, mirrored: &TopicFilter) -> Acls {
+fn read_acls(section: &Section<'_>, mirrored: &TopicFilter, groups: &Groups) -> Acls {
     let ignore_principals = read_patterns(section, "ignore_principals", &[]);
     let mut filter = read_acl_filter(section);
-    filter.set_mirrored(mirrored.clone());
+    filter.set_mirrored(mirrored.clone(), groups.filter.exclude.clone());
 
     Acls {
         filter,

@@ -55,6 +55,15 @@ impl ReadModel {
         ActiveTopics::new(by_side, unmirrored)
     }
 
+    /// The topics that the mirror mirrors or has mirrored, including kept copies and finished
+    /// topics.
+    #[doc(hidden)]
+    pub fn recorded_topics(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
+        let recorded = self.pick_all_topics(mirror, |_| Some(())).into_keys();
+        let finished = self.finished(mirror).topics.into_keys();
+        recorded.chain(finished).collect()
+    }
+
     #[doc(hidden)]
     pub fn is_finished(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         Finished::keys(mirror, topic)

@@ -9,18 +9,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::access::acls::{AclChanges, AclRule};
-use crate::access::own_principals::own_principals;
 use crate::access::quotas::{QuotaChange, Quotas, quota_changes};
+use crate::access::scope::Scope;
 use crate::claims::{AclClaims, GroupConfigClaims, QuotaNotes, with_highest_quotas};
 use crate::failback::paired_acls::PairedAcls;
 use crate::groups::config_changes;
-use crate::migration::acls::ActiveTopics;
+use crate::migration::acls::{ActiveTopics, Restriction};
 use crate::side::BySide;
 use crate::topics::desired::{ConfigChange, Values};
 use crate::topics::read_only::is_probe;
 
 pub struct AclFacts<'f> {
-    pub acls: &'f BySide<BTreeSet<AclRule>>,
+    pub scope: &'f Scope<'f>,
     /// The ACLs that this mirror has copied, according to the state topic.
     pub recorded: BTreeSet<AclRule>,
     /// The ACLs that were mirrored from the destination to the source. They are not mirrored back.
@@ -31,47 +31,40 @@ pub struct AclFacts<'f> {
     /// Which topics applications use on each cluster, based on this mirror's state records alone.
     /// It is not used for a pair, which takes this from the plan for both directions.
     pub active_topics: ActiveTopics,
-    pub state_topic: &'f str,
-    /// The principal that truemirror authenticates as on the source, unless only the brokers know
-    /// it.
-    pub source_principal: Option<&'f str>,
 }
 
 /// Returns the ACLs to create and remove on the destination. The result may still include write
 /// fences (truemirror's ACLs that deny writes) and ACLs that other mirrors claim. The sync job
 /// filters those out itself, because it must read their state records again right before it acts.
-pub fn acl_step(facts: AclFacts<'_>, is_configured: impl Fn(&AclRule) -> bool) -> AclChanges {
-    let BySide {
-        source,
-        destination,
-    } = facts.acls;
+pub fn acl_step(facts: AclFacts<'_>) -> AclChanges {
+    let scope = facts.scope;
+    let wanted = scope.wanted();
+    let destination = scope.acls.destination;
+    let is_selected = |rule: &AclRule| scope.includes(rule) && !facts.returning.contains(rule);
 
     // The state topic also lists the ACLs that truemirror creates to test whether it is a
     // superuser. They were not mirrored, and the job that created them removes them.
     let mut owned = facts.recorded;
     owned.retain(|rule| !is_probe(rule));
 
-    // The ACLs of truemirror's own principal on the source are never copied. Older versions did
-    // copy them, and truemirror may depend on those copies by now. So existing copies are kept, but
-    // not created again.
-    let own = own_principals(source, facts.state_topic, facts.source_principal);
-    let is_for_applications = |rule: &AclRule| !own.contains(&*rule.principal);
-    let is_copy = |rule: &AclRule| owned.contains(rule) && destination.contains(rule);
-    let is_selected = |rule: &AclRule| {
-        is_configured(rule)
-            && !facts.returning.contains(rule)
-            && (is_for_applications(rule) || is_copy(rule))
+    let (mut changes, active_topics) = match &facts.paired {
+        Some(paired) => (
+            paired.changes(&wanted, destination, &owned, is_selected),
+            &paired.active_topics,
+        ),
+        None => {
+            let mut changes = AclChanges::between(&wanted, destination, &owned, is_selected);
+            let existing = wanted.intersection(destination);
+            let existing = existing.filter(|rule| is_selected(rule));
+            facts.claims.join(existing, &owned, &mut changes);
+            (changes, &facts.active_topics)
+        }
     };
-    if let Some(paired) = &facts.paired {
-        return paired.changes(source, destination, &owned, is_selected);
-    }
 
-    let mut changes = AclChanges::between(source, destination, &owned, is_selected);
-    let existing = source
-        .intersection(destination)
-        .filter(|rule| is_selected(rule));
-    facts.claims.join(existing, &owned, &mut changes);
-    facts.active_topics.restrict(&mut changes, &owned);
+    // A copy outside of the scope stays, because somebody may depend on it. Its state record stays
+    // too, so that `plan` can list it.
+    changes.remove.retain(|rule| scope.governs(rule));
+    Restriction::new(active_topics, scope).restrict(&mut changes);
     changes
 }
 
@@ -110,27 +103,49 @@ pub fn group_config_step(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::authorizer::example_rules;
+    use crate::access::scope::tests::{Example, rules};
 
-    fn rules(text: &str) -> BTreeSet<AclRule> {
-        example_rules(text).into_iter().collect()
-    }
-
-    fn changes(login: &str, source: &str, destination: &str, recorded: &str) -> AclChanges {
-        let facts = AclFacts {
-            acls: &BySide {
-                source: rules(source),
-                destination: rules(destination),
-            },
-            recorded: rules(recorded),
+    fn step(example: &Example) -> AclChanges {
+        acl_step(AclFacts {
+            scope: &example.scope(),
+            recorded: example.copied.clone(),
             returning: BTreeSet::new(),
             claims: &AclClaims::default(),
             paired: None,
             active_topics: ActiveTopics::default(),
-            state_topic: "states",
-            source_principal: Some(login),
-        };
-        acl_step(facts, |_| true)
+        })
+    }
+
+    fn changes(login: &'static str, source: &str, destination: &str, recorded: &str) -> AclChanges {
+        step(&Example {
+            login,
+            copied: rules(recorded),
+            ..Example::of_all_topics(source, destination)
+        })
+    }
+
+    #[test]
+    fn a_copy_outside_of_the_scope_is_neither_removed_nor_recreated() {
+        let copied = "hr Read payroll, hr Read g:hr";
+        for (source, destination) in [(copied, copied), ("hr Write payroll", copied), (copied, "")]
+        {
+            let changes = step(&Example {
+                copied: rules(copied),
+                ..Example::new(source, destination)
+            });
+            assert!(changes.create.is_empty() && changes.remove.is_empty());
+            assert_eq!(changes.forget.is_empty(), !destination.is_empty());
+        }
+    }
+
+    #[test]
+    fn all_copies_of_a_revoked_client_are_removed() {
+        let copied = "shop Read shop-orders, shop Read g:web";
+        let changes = step(&Example {
+            copied: rules(copied),
+            ..Example::new("", copied)
+        });
+        assert_eq!(changes.remove, rules(copied));
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod access;
 mod cluster;
 mod endpoint;
 mod facts;
+pub mod group_configs;
 mod groups;
 mod listed;
 pub mod logs;

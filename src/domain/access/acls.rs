@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// An enumeration with Kafka's numbers and names, without UNKNOWN (0) and the numbers for filters
@@ -132,6 +133,25 @@ impl AclRule {
     /// True if the ACL applies to the topic of this name.
     pub fn is_about_topic(&self, topic: &str) -> bool {
         self.is_about(ResourceType::Topic, topic)
+    }
+
+    /// False for a prefixed ACL, and for `*`.
+    pub(crate) fn names_one_resource(&self) -> bool {
+        self.pattern_type == PatternType::Literal && &*self.resource_name != "*"
+    }
+
+    /// Those of `topics` that the ACL applies to.
+    pub(crate) fn covered_topics<'t>(
+        &self,
+        topics: &'t BTreeSet<Arc<str>>,
+    ) -> impl Iterator<Item = &'t Arc<str>> {
+        let first_candidate = match (self.pattern_type, &*self.resource_name) {
+            (PatternType::Literal, "*") => "",
+            (_, name) => name,
+        };
+        topics
+            .range::<str, _>((Bound::Included(first_candidate), Bound::Unbounded))
+            .take_while(|topic| self.is_about_topic(topic))
     }
 
     /// True if the ACL applies to the resource of this type and name.

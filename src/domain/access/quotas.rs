@@ -8,6 +8,9 @@ use std::sync::Arc;
 /// The entity type of a client id.
 const CLIENT_ID: &str = "client-id";
 
+/// The entity type of a user.
+const USER: &str = "user";
+
 /// A limit: bytes or mutations per second, or percent of the time of a thread.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QuotaValue(pub f64);
@@ -31,6 +34,14 @@ impl fmt::Display for QuotaValue {
 /// the type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QuotaEntity(pub BTreeMap<Arc<str>, Option<Arc<str>>>);
+
+impl QuotaEntity {
+    /// The principal of the user that the entity names, if any.
+    pub(crate) fn principal(&self) -> Option<String> {
+        let user = self.0.get(USER)?.as_ref()?;
+        Some(format!("User:{user}"))
+    }
+}
 
 impl fmt::Display for QuotaEntity {
     /// As in `user=alice client-id=<default>`.

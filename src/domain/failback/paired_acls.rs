@@ -14,9 +14,9 @@ use crate::side::BySide;
 use crate::topics::read_fence::may_be_fence;
 
 pub struct PairedAcls {
-    active_topics: ActiveTopics,
+    pub(crate) active_topics: ActiveTopics,
     /// The ACLs that the other mirror has recorded.
-    theirs: BTreeSet<AclRule>,
+    pub theirs: BTreeSet<AclRule>,
 }
 
 impl PairedAcls {
@@ -44,7 +44,7 @@ impl PairedAcls {
     /// Like [`AclChanges::between`]. `owned` are the ACLs that this mirror has recorded, and `own`
     /// in the result are those to record. Here `own` also includes ACLs that the destination
     /// already has.
-    pub fn changes(
+    pub(crate) fn changes(
         &self,
         source: &BTreeSet<AclRule>,
         destination: &BTreeSet<AclRule>,
@@ -95,8 +95,6 @@ impl PairedAcls {
                 _ => {}
             }
         }
-
-        self.active_topics.restrict(&mut changes, owned);
         changes
     }
 }
@@ -115,7 +113,8 @@ mod tests {
             ([true, false, false], ["create own", "", "create"]),
             ([true, false, true], ["create own", "", ""]),
             ([true, true, false], ["own", "", "own"]),
-            ([false, true, true], ["remove", "", ""]),
+            // `Restriction` drops the removal for `*`.
+            ([false, true, true], ["remove", "", "remove"]),
             ([false, true, false], [""; 3]),
         ] {
             let found = ["ours", "theirs", "*"].map(|name| {

@@ -4,13 +4,23 @@
 //!
 //! An ACL on a group or transactional ID does not show which topics its application uses. While
 //! both clusters have active topics, the sync may therefore grant such an ACL, but never revokes
-//! it.
+//! it. The same holds for a principal that also uses topics of the destination that are not
+//! mirrored, and for a moved principal's permission to read a topic that has not moved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::access::acls::{AclChanges, AclRule, PatternType, Permission, ResourceType};
+use crate::access::acls::{AclChanges, AclRule, Operation, Permission, ResourceType};
+use crate::access::authorizer::EVERYBODY;
+use crate::access::scope::{Scope, allows_use, topic_grants};
 use crate::side::{BySide, Side};
+
+const NEEDED_TO_CONSUME: [Operation; 4] = [
+    Operation::All,
+    Operation::Read,
+    Operation::Describe,
+    Operation::DescribeConfigs,
+];
 
 /// The topics that applications use on each cluster.
 #[derive(Clone, Debug, Default)]
@@ -46,45 +56,82 @@ impl ActiveTopics {
     /// Whether each cluster has an active topic that the ACL applies to. An ACL on a resource other
     /// than a topic, such as a group, counts as applying to all topics.
     pub(crate) fn covered_by(&self, rule: &AclRule) -> BySide<bool> {
-        let names_topics = rule.resource_type == ResourceType::Topic && !is_wildcard(rule);
-        self.by_side.as_ref().map(|topics| {
-            if !names_topics {
-                return !topics.is_empty();
-            }
-            let first_candidate = topics.range(Arc::clone(&rule.resource_name)..).next();
-            first_candidate.is_some_and(|name| rule.is_about_topic(name))
-        })
+        self.by_side
+            .as_ref()
+            .map(|topics| match rule.resource_type {
+                ResourceType::Topic => rule.covered_topics(topics).next().is_some(),
+                _ => !topics.is_empty(),
+            })
+    }
+}
+
+/// Tells which changes could cut off an application that runs on the destination.
+pub struct Restriction<'r> {
+    topics: &'r ActiveTopics,
+    scope: &'r Scope<'r>,
+    /// The principals that may consume or produce on a topic that is active on the destination.
+    moved: BTreeSet<&'r str>,
+}
+
+impl<'r> Restriction<'r> {
+    pub fn new(topics: &'r ActiveTopics, scope: &'r Scope<'r>) -> Self {
+        let moved = topic_grants(scope.acls.destination)
+            .filter(|rule| allows_use(rule) && topics.covered_by(rule).destination)
+            .map(|rule| &*rule.principal)
+            .collect();
+        Self {
+            topics,
+            scope,
+            moved,
+        }
     }
 
     fn users(&self, rule: &AclRule) -> Users {
         // After `truemirror finish` the topic is no longer mirrored, so its ACLs are not synced
         // either, whichever cluster is active.
-        if names_one_topic(rule) && self.finished.contains_key(&rule.resource_name) {
+        if names_one_topic(rule) && self.topics.finished.contains_key(&rule.resource_name) {
             return Users::Moved;
         }
 
-        match self.covered_by(rule) {
-            BySide {
-                destination: false, ..
-            } => Users::Staying,
-            BySide { source: false, .. } => Users::Moved,
-            BySide { .. } => Users::Both,
+        let covered = self.topics.covered_by(rule);
+        match (covered.source, covered.destination) {
+            (false, true) => Users::Moved,
+            (true, true) => Users::Both,
+            (_, false) if self.may_be_in_use(rule) => Users::Both,
+            (_, false) => Users::Staying,
         }
     }
 
-    /// Whether a missing ACL is created on the destination. If it `was_copied` before, an
+    /// True if an application on the destination may depend on an ACL that covers none of the
+    /// topics that have moved there.
+    fn may_be_in_use(&self, rule: &AclRule) -> bool {
+        let principal = &*rule.principal;
+        if rule.resource_type != ResourceType::Topic {
+            return self.scope.is_shared(principal);
+        }
+
+        // A moved application can read the copy of a topic that has not moved, but cannot write it.
+        let has_moved = match principal {
+            EVERYBODY => !self.moved.is_empty(),
+            _ => self.moved.contains(principal) || self.moved.contains(EVERYBODY),
+        };
+        has_moved && NEEDED_TO_CONSUME.contains(&rule.operation)
+    }
+
+    /// Whether a missing ACL is created on the destination. If it was copied before, an
     /// administrator has revoked it there.
-    pub fn may_create(&self, rule: &AclRule, was_copied: bool) -> bool {
+    pub fn may_create(&self, rule: &AclRule) -> bool {
         match self.users(rule) {
             Users::Staying => true,
             Users::Moved => false,
-            Users::Both => !was_copied && rule.permission == Permission::Allow,
+            Users::Both => {
+                !self.scope.copied.contains(rule) && rule.permission == Permission::Allow
+            }
         }
     }
 
-    /// Drops the changes that the source may no longer make. `copied` has the ACLs that the state
-    /// topic lists as copied by this mirror.
-    pub(crate) fn restrict(&self, changes: &mut AclChanges, copied: &BTreeSet<AclRule>) {
+    /// Drops the changes that the source may no longer make.
+    pub(crate) fn restrict(&self, changes: &mut AclChanges) {
         let is_staying = |rule: &AclRule| self.users(rule) == Users::Staying;
 
         // `changes.own` has the ACLs to list in the state topic before they are created. Where an
@@ -93,59 +140,61 @@ impl ActiveTopics {
         changes
             .own
             .retain(|rule| is_staying(rule) || !changes.create.contains(rule));
-        changes
-            .create
-            .retain(|rule| self.may_create(rule, copied.contains(rule)));
+        changes.create.retain(|rule| self.may_create(rule));
         changes.remove.retain(is_staying);
     }
 
     /// Returns the revocations on the source that are not synced, although they may be meant for an
     /// application that has not moved.
-    pub fn withheld<'a>(
-        &self,
-        acls: BySide<&'a BTreeSet<AclRule>>,
-        copied: &BTreeSet<AclRule>,
-    ) -> Withheld<'a> {
-        let is_ambiguous =
-            |rule: &&AclRule| self.users(rule) != Users::Staying && !names_one_topic(rule);
-        let removed = acls
-            .destination
-            .difference(acls.source)
-            .filter(|rule| copied.contains(rule));
-        let denials = acls
-            .source
-            .difference(acls.destination)
-            .filter(|rule| rule.permission == Permission::Deny && !copied.contains(rule));
+    pub fn withheld(&self) -> Withheld {
+        let scope = self.scope;
+        let BySide {
+            source,
+            destination,
+        } = scope.acls;
+        let wanted = scope.wanted();
+        let is_ambiguous = |rule: &AclRule| match self.users(rule) {
+            Users::Staying => false,
+            Users::Moved => !names_one_topic(rule),
+            Users::Both => true,
+        };
+
+        let removed = destination
+            .difference(source)
+            .filter(|rule| scope.copied.contains(rule) && !wanted.contains(rule))
+            .filter(|rule| scope.is_too_wide(rule) || (scope.governs(rule) && is_ambiguous(rule)));
+        let denials = wanted
+            .difference(destination)
+            .filter(|rule| rule.permission == Permission::Deny && !scope.copied.contains(rule))
+            .filter(|rule| is_ambiguous(rule));
 
         Withheld {
-            removals: removed.filter(is_ambiguous).collect(),
-            denials: denials.filter(is_ambiguous).collect(),
+            removals: removed.cloned().collect(),
+            denials: denials.cloned().collect(),
         }
     }
 }
 
 #[derive(Debug)]
-pub struct Withheld<'a> {
+pub struct Withheld {
     /// Copied ACLs that the source no longer has.
-    pub removals: Vec<&'a AclRule>,
+    pub removals: Vec<AclRule>,
     /// New ACLs of the source that deny an operation.
-    pub denials: Vec<&'a AclRule>,
-}
-
-fn is_wildcard(rule: &AclRule) -> bool {
-    rule.pattern_type == PatternType::Literal && &*rule.resource_name == "*"
+    pub denials: Vec<AclRule>,
 }
 
 fn names_one_topic(rule: &AclRule) -> bool {
-    rule.resource_type == ResourceType::Topic
-        && rule.pattern_type == PatternType::Literal
-        && !is_wildcard(rule)
+    rule.resource_type == ResourceType::Topic && rule.names_one_resource()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::acls::example_rule;
+    use crate::access::scope::tests::{Example, rules};
+
+    const SHOP: &str = "shop All orders, shop All ord+";
+    const BANK: &str = "bank All payments, bank All pay+";
+    const SHARED: &str = "admin All *, shop Read g:group";
 
     fn between_waves() -> ActiveTopics {
         let by_side = BySide {
@@ -155,88 +204,92 @@ mod tests {
         ActiveTopics::new(by_side, BTreeMap::new())
     }
 
-    fn rules() -> BTreeSet<AclRule> {
-        let prefixed = |name| AclRule {
-            pattern_type: PatternType::Prefixed,
-            ..example_rule(name)
-        };
-        let group = AclRule {
-            resource_type: ResourceType::Group,
-            ..example_rule("group")
-        };
-        let literal = ["*", "orders", "payments"].map(example_rule);
-        literal
-            .into_iter()
-            .chain([prefixed("ord"), prefixed("pay"), group])
-            .collect()
+    fn all() -> String {
+        format!("{SHOP}, {BANK}, {SHARED}")
     }
 
-    fn names<'r>(rules: impl IntoIterator<Item = &'r AclRule>) -> Vec<&'r str> {
-        rules.into_iter().map(|rule| &*rule.resource_name).collect()
+    fn outcome(example: &Example, topics: &ActiveTopics) -> (AclChanges, Withheld) {
+        let scope = example.scope();
+        let restriction = Restriction::new(topics, &scope);
+
+        let destination = &example.acls.destination;
+        let mut changes =
+            AclChanges::between(&scope.wanted(), destination, &example.copied, |_| true);
+        restriction.restrict(&mut changes);
+        (changes, restriction.withheld())
     }
 
-    fn changes(
-        source: &BTreeSet<AclRule>,
-        destination: &BTreeSet<AclRule>,
-        copied: &BTreeSet<AclRule>,
-    ) -> AclChanges {
-        let mut changes = AclChanges::between(source, destination, copied, |_| true);
-        between_waves().restrict(&mut changes, copied);
-        changes
+    fn after_first_wave(source: &str, destination: &str, copied: &str) -> (AclChanges, Withheld) {
+        let mut example = Example::of_all_topics(source, destination);
+        example.copied = rules(copied);
+        outcome(&example, &between_waves())
     }
 
     #[test]
     fn an_acl_revoked_on_the_source_is_removed_only_for_unmoved_topics() {
-        let acls = BySide {
-            source: &BTreeSet::new(),
-            destination: &rules(),
-        };
+        let (changes, withheld) = after_first_wave("", &all(), &all());
 
+        assert_eq!(changes.remove, rules(BANK));
         assert_eq!(
-            names(&changes(acls.source, &rules(), &rules()).remove),
-            ["pay", "payments"]
+            BTreeSet::from_iter(withheld.removals),
+            rules(&format!("shop All ord+, {SHARED}"))
         );
-        assert_eq!(
-            names(between_waves().withheld(acls, &rules()).removals),
-            ["*", "ord", "group"]
-        );
+    }
+
+    #[test]
+    fn a_moved_application_keeps_reading_the_copy_of_an_unmoved_topic() {
+        let reading = "shop Read payments, * Describe payments";
+        let copied = format!("{SHOP}, {reading}, shop Write payments");
+        let (changes, withheld) = after_first_wave(SHOP, &copied, &copied);
+
+        assert_eq!(changes.remove, rules("shop Write payments"));
+        assert_eq!(BTreeSet::from_iter(withheld.removals), rules(reading));
+    }
+
+    #[test]
+    fn a_principal_that_also_uses_another_topic_keeps_its_groups() {
+        let copied = "shop Read shop-orders, shop Read g:web";
+        let source = "shop Write shop-orders, !shop Read g:new";
+        let mut example = Example::new(source, &format!("{copied}, shop Read payroll"));
+        example.copied = rules(copied);
+        let (changes, withheld) = outcome(&example, &ActiveTopics::default());
+
+        assert_eq!(changes.create, rules("shop Write shop-orders"));
+        assert_eq!(changes.remove, rules("shop Read shop-orders"));
+        assert_eq!((withheld.removals.len(), withheld.denials.len()), (1, 1));
+    }
+
+    #[test]
+    fn a_revoked_acl_that_now_covers_another_topic_is_reported() {
+        let mut example = Example::new("", "audit Read *").with_destination_topics("payroll");
+        example.copied = rules("audit Read *");
+        let (_, withheld) = outcome(&example, &ActiveTopics::default());
+
+        assert_eq!(BTreeSet::from_iter(withheld.removals), example.copied);
     }
 
     #[test]
     fn a_new_permission_is_copied_unless_it_is_only_for_moved_topics() {
-        let changes = changes(&rules(), &BTreeSet::new(), &BTreeSet::new());
+        let (changes, _) = after_first_wave(&all(), "", "");
 
-        assert_eq!(names(&changes.create), ["*", "pay", "payments", "group"]);
-        assert_eq!(names(&changes.own), ["pay", "payments"]);
+        assert_eq!(changes.create, rules(&format!("{BANK}, {SHARED}")));
+        assert_eq!(changes.own, rules(BANK));
     }
 
     #[test]
     fn an_acl_revoked_on_the_destination_is_recreated_only_for_unmoved_topics() {
-        assert_eq!(
-            names(&changes(&rules(), &BTreeSet::new(), &rules()).create),
-            ["pay", "payments"]
-        );
+        assert_eq!(after_first_wave(&all(), "", &all()).0.create, rules(BANK));
     }
 
     #[test]
     fn a_new_deny_acl_is_not_synced_if_it_could_lock_out_a_moved_application() {
-        let deny = |rule| AclRule {
-            permission: Permission::Deny,
-            ..rule
-        };
-        let none = BTreeSet::new();
-        let acls = BySide {
-            source: &rules().into_iter().map(deny).collect(),
-            destination: &none,
-        };
+        let denied = |acls: &str| format!("!{}", acls.replace(", ", ", !"));
+        let (changes, withheld) = after_first_wave(&denied(&all()), "", "");
 
+        assert_eq!(changes.create, rules(&denied(BANK)));
         assert_eq!(
-            names(&changes(acls.source, &none, &none).create),
-            ["pay", "payments"]
-        );
-        assert_eq!(
-            names(between_waves().withheld(acls, &none).denials),
-            ["*", "ord", "group"]
+            BTreeSet::from_iter(withheld.denials),
+            rules(&denied(&format!("shop All ord+, {SHARED}")))
         );
     }
 }

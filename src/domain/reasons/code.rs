@@ -113,6 +113,7 @@ codes! {
     SettingsDiffer = "settings-differ",
     NotConfigured = "not-configured",
     AclsKept = "acls-kept",
+    AclsNarrowed = "acls-narrowed",
     AccessRevoked = "access-revoked",
     FinishRuns = "finish-runs",
     NotWritable = "not-writable",

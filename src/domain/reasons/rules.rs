@@ -409,7 +409,7 @@ impl Code {
                 in_failover: InFailover::Warns,
                 ..usual
             },
-            Self::AclsKept => Rules {
+            Self::AclsKept | Self::AclsNarrowed => Rules {
                 in_check: InCheck::NoRow,
                 is_logged: true,
                 ..usual

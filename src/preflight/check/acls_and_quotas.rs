@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use truemirror_config::Mirror;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::scope::Selection;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_kafka::admin::default_access::{DefaultAccess, first_acl_advice};
 
@@ -151,6 +152,20 @@ pub(super) async fn quotas(clusters: &MirrorClusters<'_>, report: &mut CheckRepo
             Some(format!("{count} users and clients have quotas{more}"))
         });
         QUOTAS.row(mirror, connected, found, report).await;
+    }
+
+    if !mirror.acls.filter.selects_all_topics() && matches!(source.acls().await, Ok(None)) {
+        let found = format!(
+            "{} has no authorizer, so truemirror cannot tell which quotas belong to the selected \
+             topics, and sets all of them on {}",
+            source.name(),
+            destination.name()
+        );
+        let remedy = format!(
+            "if other applications use that cluster, {}",
+            QUOTAS.turn_off
+        );
+        report.warn(QUOTAS.check, &mirror.name, found, remedy);
     }
 }
 

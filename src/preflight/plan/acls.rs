@@ -46,7 +46,11 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing
         }
     };
 
-    let AclPlan { changes, first } = plan_acls(clusters, pairing, &rules).await;
+    let AclPlan {
+        changes,
+        left,
+        first,
+    } = plan_acls(clusters, pairing, &rules).await;
     let open_first = first.filter(|first| first.access == DefaultAccess::Open);
     let held_back = open_first.map(|first| first.rules).unwrap_or_default();
 
@@ -56,8 +60,17 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing
         .difference(&held_back)
         .map(row(Action::Create));
     let removed = changes.remove.iter().map(row(Action::Remove));
-    let left = held_back.iter().map(row(Action::Leave)).map(|row| {
+    let held_back = held_back.iter().map(row(Action::Leave)).map(|row| {
         row.remark("held back, because it would lock out other clients: see truemirror check")
     });
-    created.chain(left).chain(removed).collect()
+    let left = left.iter().map(row(Action::Leave)).map(|row| {
+        row.remark(
+            "no longer synced, because it also or only concerns topics that are not mirrored",
+        )
+    });
+    created
+        .chain(held_back)
+        .chain(removed)
+        .chain(left)
+        .collect()
 }

@@ -138,7 +138,7 @@ async fn mirror_rows(
     if active > 0 {
         rows.extend(acls::rows(clusters, pairing).await);
         if clusters.mirror.quotas.sync && pairing.is_none_or(Pairing::copies_cluster_settings) {
-            rows.extend(quotas::rows(clusters).await);
+            rows.extend(quotas::rows(clusters, pairing).await);
         }
     }
 

@@ -1,23 +1,30 @@
 //! The part of `truemirror plan` that lists the client quotas that `run` would set on the
 //! destination. `domain::job_steps` chooses them.
 
-use truemirror_domain::access::quotas::QuotaChange;
+use truemirror_coordinator::Pairing;
+use truemirror_domain::access::quotas::{QuotaChange, Quotas};
+use truemirror_domain::access::scope::Selection;
 use truemirror_domain::job_steps::quota_step;
 use truemirror_domain::side::BySide;
 
 use super::rows::{Action, Row};
-use crate::survey::MirrorClusters;
+use crate::survey::acls::scope;
+use crate::survey::{Connected, MirrorClusters};
 
 const WHAT: &str = "client quota";
 
 /// One row for each quota to set.
-pub(super) async fn rows(clusters: &MirrorClusters<'_>) -> Vec<Row> {
+pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing>) -> Vec<Row> {
     let (source, destination) =
         tokio::join!(clusters.source.quotas(), clusters.destination.quotas());
     let note = |action, remark: &str| vec![clusters.note(WHAT, action, remark)];
 
     match (source, destination) {
         (Ok(Some(source)), Ok(Some(destination))) => {
+            let source = match in_scope(clusters, pairing, source).await {
+                Ok(source) => source,
+                Err(row) => return vec![*row],
+            };
             let client_id = &clusters.config.destination.connection.client_id;
             let claims_of_others = clusters
                 .states
@@ -47,6 +54,34 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>) -> Vec<Row> {
         (Err(error), _) => vec![clusters.unknown_at(clusters.source, WHAT, &error)],
         (_, Err(error)) => vec![clusters.unknown_at(clusters.destination, WHAT, &error)],
     }
+}
+
+/// Returns those of the source's `quotas` that the mirror syncs, or a row that says why this is
+/// unknown.
+async fn in_scope(
+    clusters: &MirrorClusters<'_>,
+    pairing: Option<&Pairing>,
+    mut quotas: Quotas,
+) -> Result<Quotas, Box<Row>> {
+    if clusters.mirror.acls.filter.selects_all_topics() {
+        return Ok(quotas);
+    }
+
+    let acls_of = async |cluster: &Connected| {
+        let acls = cluster.acls().await;
+        acls.map_err(|error| Box::new(clusters.unknown_at(cluster, WHAT, &error)))
+    };
+    let Some(source) = acls_of(clusters.source).await? else {
+        return Ok(quotas);
+    };
+    let acls = BySide {
+        source,
+        destination: acls_of(clusters.destination).await?.unwrap_or_default(),
+    };
+
+    let scope = scope(clusters, pairing, &acls, None);
+    quotas.retain(|entity, _| scope.governs_quota(entity));
+    Ok(quotas)
 }
 
 fn row(clusters: &MirrorClusters<'_>, change: &QuotaChange) -> Row {

@@ -8,6 +8,7 @@ use truemirror_coordinator::Pairing;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::access::authorizer::Acls;
 use truemirror_domain::access::first_acls::first_acls;
+use truemirror_domain::access::scope::{KnownTopics, Scope, ScopeFacts};
 use truemirror_domain::job_steps::{AclFacts, acl_step};
 use truemirror_domain::side::BySide;
 use truemirror_domain::topics::read_fence::may_be_fence;
@@ -17,6 +18,8 @@ use super::MirrorClusters;
 
 pub(crate) struct AclPlan {
     pub(crate) changes: AclChanges,
+    /// The ACLs that the mirror has synced earlier, but that are outside of its scope now.
+    pub(crate) left: BTreeSet<AclRule>,
     /// `None` if no creation would be the first ACL of a resource.
     pub(crate) first: Option<FirstAcls>,
 }
@@ -33,7 +36,14 @@ pub(crate) async fn plan_acls(
     pairing: Option<&Pairing>,
     rules: &BySide<BTreeSet<AclRule>>,
 ) -> AclPlan {
-    let changes = changes(clusters, pairing, rules);
+    let source_principal = clusters.source.tools.own_principal();
+    let scope = scope(clusters, pairing, rules, source_principal.as_deref());
+    let changes = changes(clusters, pairing, &scope);
+
+    let mirror = clusters.mirror.name.as_str().into();
+    let mut left = &clusters.states.copied_acls(&mirror) & &rules.destination;
+    left.retain(|rule| !scope.governs(rule));
+
     let existing = Acls::new(&rules.destination);
     let rules = first_acls(&changes, &existing);
 
@@ -47,22 +57,57 @@ pub(crate) async fn plan_acls(
         let access = access.unwrap_or(DefaultAccess::Unknown);
         first = Some(FirstAcls { rules, access });
     }
-    AclPlan { changes, first }
+    AclPlan {
+        changes,
+        left,
+        first,
+    }
+}
+
+/// The ACLs and quotas that the mirror may change. `source_principal` is truemirror's own.
+pub(crate) fn scope<'s>(
+    clusters: &'s MirrorClusters<'_>,
+    pairing: Option<&Pairing>,
+    rules: &'s BySide<BTreeSet<AclRule>>,
+    source_principal: Option<&'s str>,
+) -> Scope<'s> {
+    let mirror = clusters.mirror.name.as_str().into();
+    let mut copied = clusters.states.copied_acls(&mirror);
+    let paired = pairing.and_then(Pairing::acls);
+    copied.extend(paired.into_iter().flat_map(|paired| paired.theirs));
+
+    let connected = BySide {
+        source: clusters.source,
+        destination: clusters.destination,
+    };
+    let topics = KnownTopics {
+        recorded: clusters.states.recorded_topics(&mirror),
+        listed: connected.map(|cluster| cluster.listing.topics.keys().cloned().collect()),
+    };
+
+    Scope::new(ScopeFacts {
+        selection: &clusters.mirror.acls.filter,
+        acls: rules.as_ref(),
+        topics,
+        copied,
+        is_pair: pairing.is_some(),
+        state_topic: &clusters.config.state.topic,
+        source_principal,
+    })
 }
 
 fn changes(
     clusters: &MirrorClusters<'_>,
     pairing: Option<&Pairing>,
-    rules: &BySide<BTreeSet<AclRule>>,
+    scope: &Scope<'_>,
 ) -> AclChanges {
     let mirror = clusters.mirror.name.as_str().into();
     let source_states = clusters.upstream.model();
     let returning = source_states.map(|states| states.acls_from(&clusters.destination.cluster));
     let claims = clusters.states.acl_claims(&mirror);
 
-    let source_principal = clusters.source.tools.own_principal();
-    let facts = AclFacts {
-        acls: rules,
+    let mut changes = acl_step(AclFacts {
+        scope,
         recorded: clusters.states.copied_acls(&mirror),
         returning: returning.unwrap_or_default(),
         claims: &claims,
@@ -70,10 +115,7 @@ fn changes(
             .states
             .active_topics(&mirror, &clusters.mirror.topics.filter.prefix),
         paired: pairing.and_then(Pairing::acls),
-        state_topic: &clusters.config.state.topic,
-        source_principal: source_principal.as_deref(),
-    };
-    let mut changes = acl_step(facts, |rule| clusters.mirror.acls.filter.matches(rule));
+    });
 
     // truemirror creates Deny ACLs of its own (*fences*) to keep clients off the standby cluster,
     // and these are not synced. An ACL that another mirror also syncs is not removed.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use truemirror_coordinator::{Earlier, PairRecords, ReadModel};
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::authorizer::Decision;
+use truemirror_domain::access::scope::{KnownTopics, Scope, ScopeFacts};
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::failover::observation::Observations;
@@ -263,6 +264,39 @@ impl<'v> MirrorFacts<'v> {
                 .states
                 .active_topics(self.mirror, &self.setup.mirror.topics.filter.prefix),
         }
+    }
+
+    /// Calls `look` with the scope of the ACL sync. `None` if the mirror syncs no ACLs, or if those
+    /// of a cluster are unknown.
+    pub(crate) fn with_acl_scope<T>(&self, look: impl FnOnce(&Scope<'_>) -> T) -> Option<T> {
+        let filter = &self.setup.mirror.acls.filter;
+        if filter.is_empty() {
+            return None;
+        }
+
+        let acls = BySide {
+            source: self.source.access.value()?.acls.as_ref()?,
+            destination: self.destination.access.value()?.acls.as_ref()?,
+        };
+        let topics = KnownTopics {
+            recorded: self.states.recorded_topics(self.mirror),
+            listed: BySide::from_fn(|side| {
+                let listing = self.cluster(side).metadata().into_iter();
+                let names = listing.flat_map(|listing| listing.topics.keys());
+                names.cloned().collect()
+            }),
+        };
+
+        let source_principal = self.source.tools.own_principal();
+        Some(look(&Scope::new(ScopeFacts {
+            selection: filter,
+            acls,
+            topics,
+            copied: self.copied_acls(),
+            is_pair: self.pairing.is_some(),
+            state_topic: &self.setup.state_topic,
+            source_principal: source_principal.as_deref(),
+        })))
     }
 
     /// The ACLs that this mirror or the opposite one has synced, according to the state topics.

@@ -2,29 +2,31 @@
 //! partly done, a removed ACL or a new Deny ACL on the source could lock out an application that
 //! has already moved. `domain::migration::acls` decides which changes are withheld.
 
+use truemirror_domain::migration::acls::Restriction;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 
+use super::old_fences::recorded_fences;
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
 const ACLS_IN_TEXT: usize = 5;
 
 pub(crate) fn kept_acls_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
-    let filter = &facts.setup.mirror.acls.filter;
-    if filter.is_empty() || facts.active_at_source.is_empty() {
+    if facts.active_at_source.is_empty() {
         return None;
     }
 
-    let acls = BySide {
-        source: facts.source.access.value()?.acls.as_ref()?,
-        destination: facts.destination.access.value()?.acls.as_ref()?,
-    };
-    let withheld = facts.active_topics().withheld(acls, &facts.copied_acls());
+    let active_topics = facts.active_topics();
+    let withheld =
+        facts.with_acl_scope(|scope| Restriction::new(&active_topics, scope).withheld())?;
+
+    // truemirror's own fences are not meant to be synced.
+    let fences = recorded_fences(facts.pair_states, Some(facts.states));
     let denials = withheld
         .denials
-        .into_iter()
-        .filter(|rule| filter.matches(rule));
+        .iter()
+        .filter(|rule| !fences.contains(rule));
 
     let lines: Vec<_> = withheld
         .removals

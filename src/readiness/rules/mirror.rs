@@ -33,6 +33,7 @@ use super::late_groups::late_group_findings;
 use super::late_start::late_start_finding;
 use super::left_groups::left_group_findings;
 use super::missing_records::await_move;
+use super::narrowed_acls::narrowed_acls_finding;
 use super::old_fences::old_fence_finding;
 use super::pair::pair_findings;
 use super::partition_counts::count_partitions;
@@ -257,6 +258,9 @@ fn add_topic_findings(
     findings.extend(unfenced_findings(facts, survey));
     findings.extend(read_fence_findings(facts, survey));
     findings.extend(kept_acls_finding(facts));
+    if !moving.is_empty() {
+        findings.extend(narrowed_acls_finding(facts));
+    }
     findings.extend(action_findings(facts, unchecked));
     findings.extend(late_start_finding(facts, moving, unchecked));
     findings.extend(size_limit_findings(facts, unchecked));

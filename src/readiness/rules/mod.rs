@@ -39,6 +39,7 @@ pub(crate) mod late_start;
 pub(crate) mod left_groups;
 pub(crate) mod mirror;
 pub(crate) mod missing_records;
+mod narrowed_acls;
 pub(crate) mod old_fences;
 pub(crate) mod pair;
 pub(crate) mod partition_counts;

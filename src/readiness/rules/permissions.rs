@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use truemirror_config::APPLICATION_ACLS;
 use truemirror_domain::access::acls::{AclRule, Operation, PatternType};
-use truemirror_domain::access::authorizer::{Acls, Authorizer, Settings};
-use truemirror_domain::access::own_principals::own_principals;
+use truemirror_domain::access::authorizer::{Acls, Authorizer, Decision, Settings};
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::permissions::{
     Facts, MissingAccess, PermissionComparison, PermissionWarning, compare,
 };
+use truemirror_domain::migration::acls::Restriction;
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::{Seen, Unread};
@@ -145,24 +145,14 @@ fn compare_permissions(
 
     let settings = facts.details.authorizers.clone().map(Seen::into_value);
 
-    let filter = &facts.setup.mirror.acls.filter;
-    let active_topics = facts.active_topics();
-    let copied = facts.copied_acls();
-    let login = facts.source.tools.own_principal();
-    let own = own_principals(source_acls, &facts.setup.state_topic, login.as_deref());
-    let is_copied = |rule: &AclRule| {
-        filter.matches(rule)
-            && !own.contains(&*rule.principal)
-            && active_topics.may_create(rule, copied.contains(rule))
-    };
-
+    let synced = synced_acls(facts);
     let known_settings = settings.clone().map(Option::unwrap_or_default);
-    let compare_with = |is_copied: &dyn Fn(&AclRule) -> bool| {
-        let settings = known_settings.clone();
-        let authorizers = after_switch(source_acls, destination_acls, &fences, is_copied, settings);
+    let compare_with = |synced: &BTreeSet<AclRule>, settings: &BySide<Settings>| {
+        let settings = settings.clone();
+        let authorizers = after_switch(source_acls, destination_acls, &fences, synced, settings);
         compare_principals(facts, topics, authorizers.as_ref(), access)
     };
-    let mut comparison = compare_with(&is_copied);
+    let mut comparison = compare_with(&synced, &known_settings);
 
     let without_login = comparison.without_login.as_ref();
     let mut findings = Vec::from_iter(without_login.map(|gap| missing_logins(facts, gap)));
@@ -182,11 +172,17 @@ fn compare_permissions(
     }
 
     if sync == AclSync::Failing {
-        let existing = compare_with(&|_| false);
-        if let Some(gap) = &existing.refused {
-            findings.extend(unsynced_acls(facts, gap, comparison.refused.as_ref()));
+        // The destination may only look open, because truemirror has its access from a role or from
+        // IAM. So an application that needs an unsynced ACL on a closed cluster blocks the switch.
+        let mut closed = known_settings.clone();
+        closed.destination.without_acl = Decision::Denied;
+
+        let none = BTreeSet::new();
+        if let Some(gap) = compare_with(&none, &closed).refused {
+            let refused_anyway = compare_with(&synced, &closed).refused;
+            findings.extend(unsynced_acls(facts, &gap, refused_anyway.as_ref()));
         }
-        comparison.warnings = existing.warnings;
+        comparison.warnings = compare_with(&none, &known_settings).warnings;
     }
 
     for (uncertainty, gap) in &comparison.warnings {
@@ -199,6 +195,18 @@ fn compare_permissions(
     }
     findings.extend(unknown_clients(facts, comparison.topics_without_client));
     findings
+}
+
+/// The ACLs that a working ACL sync gives the destination.
+fn synced_acls(facts: &MirrorFacts<'_>) -> BTreeSet<AclRule> {
+    let active_topics = facts.active_topics();
+    let synced = facts.with_acl_scope(|scope| {
+        let restriction = Restriction::new(&active_topics, scope);
+        let mut wanted = scope.wanted();
+        wanted.retain(|rule| restriction.may_create(rule));
+        wanted
+    });
+    synced.unwrap_or_default()
 }
 
 fn compare_principals(
@@ -376,8 +384,13 @@ fn missing_acls(
         text += " (superusers need no ACLs and were not checked)";
     }
 
+    let sync_advice = if facts.setup.mirror.acls.filter.is_empty() {
+        format!("sync the ACLs with include = {APPLICATION_ACLS} in [mirror.acls]")
+    } else {
+        "name the missing ACLs or their principal in mirror.acls.include".to_owned()
+    };
     let remedy = format!(
-        "remove any deny ACL, and sync the ACLs with include = {APPLICATION_ACLS} in [mirror.acls]\n\
+        "remove any deny ACL, and {sync_advice}\n\
          or grant the permissions manually, starting with: {grant}\n\
          {ON_PURPOSE}"
     );
@@ -472,18 +485,17 @@ fn missing_logins(facts: &MirrorFacts<'_>, gap: &MissingAccess) -> Finding {
 }
 
 /// Returns the authorizers that applications face before a switch (on the source) and after it (on
-/// the destination), ignoring each cluster's write `fences`. `is_copied` selects the ACLs that the
-/// mirror syncs.
+/// the destination), ignoring each cluster's write `fences`. `synced` has the ACLs that the mirror
+/// syncs.
 fn after_switch(
     source_acls: &BTreeSet<AclRule>,
     destination_acls: Option<&BTreeSet<AclRule>>,
     fences: &BySide<BTreeSet<AclRule>>,
-    is_copied: impl Fn(&AclRule) -> bool,
+    synced: &BTreeSet<AclRule>,
     settings: BySide<Settings>,
 ) -> BySide<Authorizer> {
-    let source_rules = || source_acls.difference(&fences.source);
     let source = Authorizer {
-        acls: Acls::new(source_rules()),
+        acls: Acls::new(source_acls.difference(&fences.source)),
         settings: settings.source,
     };
 
@@ -492,7 +504,7 @@ fn after_switch(
         Some(acls) => {
             // A switch first copies the selected ACLs, so they count at the destination.
             let mut rules: BTreeSet<_> = acls.difference(&fences.destination).collect();
-            rules.extend(source_rules().filter(|rule| is_copied(rule)));
+            rules.extend(synced.difference(&fences.source));
             Authorizer {
                 acls: Acls::new(rules),
                 settings: settings.destination,
@@ -702,7 +714,7 @@ mod tests {
                 &source,
                 destination.as_ref(),
                 &self.recorded_fences,
-                |_| self.are_copied,
+                &BTreeSet::from_iter(source.iter().filter(|_| self.are_copied).cloned()),
                 BySide {
                     source: Settings::from_broker_configs(&BTreeMap::new()),
                     destination: Settings::default(),

@@ -9,6 +9,7 @@
 #![expect(clippy::future_not_send, reason = "a situation runs on one thread")]
 
 mod accidents;
+mod acl_scope;
 mod approval;
 mod commands;
 mod cut_off_process;

@@ -1,7 +1,7 @@
-//! The periodic job that syncs ACLs. The source ACLs that the configuration selects are created on
-//! the destination, and removed there when they are removed from the source. `domain::job_steps`
-//! decides which. Each mirror keeps a list of the ACLs that it *owns* in the state topic, where
-//! truemirror stores its state. An ACL that is not on that list is never touched.
+//! The periodic job that syncs ACLs. The source ACLs in the mirror's scope are created on the
+//! destination, and removed there when they are removed from the source. `domain::job_steps`
+//! decides which. Each mirror keeps a list of the ACLs that it *owns* in the state topic. An ACL
+//! that is not on that list is never touched.
 //!
 //! Each round of the job compares the ACLs of both clusters with that list. An ACL is listed before
 //! it is created, and delisted after it is removed. A crash in between leaves a listed ACL that
@@ -34,16 +34,15 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::read_fence::may_be_fence;
 use truemirror_kafka::admin::Refusal;
-use truemirror_kafka::admin::acls::{ACLS_AT_ONCE, create_acls, delete_acls, describe_acls};
+use truemirror_kafka::admin::acls::{ACLS_AT_ONCE, create_acls, delete_acls};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::network::connection::Connection;
 
-use crate::access::acl_error::{
-    AclError, acl_error, at_destination, is_certainly_not_created, remedy,
-};
+use crate::access::acl_error::{AclError, at_destination, is_certainly_not_created, remedy};
 use crate::access::denials::Denials;
 use crate::access::lockout_guard::LockoutGuard;
+use crate::access::scope::{ScopeReading, read_acls};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
@@ -145,39 +144,47 @@ impl AclCopy {
     }
 
     async fn copy(&mut self) -> Result<(), AclError> {
-        let (source, destination) = tokio::try_join!(
-            self.context.source.any(Lane::Control),
-            self.context.destination.any(Lane::Control)
-        )?;
-        let acls = self.describe(&source, &destination).await?;
+        let context = self.context.clone();
+        let (source, destination) = tokio::join!(
+            read_acls(&context, Side::Source, "Describe"),
+            read_acls(&context, Side::Destination, "Alter")
+        );
+        let acls = BySide {
+            source: source?,
+            destination: destination?,
+        };
+        let reading = ScopeReading::with_topics(&context, acls).await;
+        let reading = reading.map_err(AclError::Round)?;
 
-        let mirror = Arc::clone(&self.context.mirror);
-        let recorded = self.context.states.copied_acls_here(mirror).await?;
+        let mirror = Arc::clone(&context.mirror);
+        let recorded = context.states.copied_acls_here(mirror).await?;
         let returning = self.returning_acls().await?;
+        let paired = self.rules_of_pair()?;
 
-        let model = self.context.states.model();
-        let claims = model.acl_claims(&self.context.mirror);
-        let source_principal = self.context.source.tools().own_principal();
-        let facts = AclFacts {
-            active_topics: model
-                .active_topics(&self.context.mirror, self.context.source.view().prefix()),
-            acls: &acls,
+        let theirs = paired.iter().flat_map(|paired| &paired.theirs);
+        let copied = recorded.iter().chain(theirs).cloned().collect();
+        let filter = self.filter.clone();
+        let scope = reading.scope(&context, &filter, copied);
+
+        let model = context.states.model();
+        let claims = model.acl_claims(&context.mirror);
+        let mut changes = acl_step(AclFacts {
+            scope: &scope,
             recorded,
             returning,
             claims: &claims,
-            paired: self.rules_of_pair()?,
-            state_topic: self.context.states.topic_name().map_or("", |name| name),
-            source_principal: source_principal.as_deref(),
-        };
-        let mut changes = acl_step(facts, |rule| self.filter.matches(rule));
+            paired,
+            active_topics: model.active_topics(&context.mirror, context.source.view().prefix()),
+        });
 
         let owned_without_creation = changes.own.difference(&changes.create).cloned().collect();
         self.own(owned_without_creation).await?;
         if changes.create.iter().any(may_be_fence) {
-            let copied = self.denials_of_administrators().await?;
+            let mut denials = self.denials_of_administrators().await?;
+            denials.extend(scope.substitutes());
             changes
                 .create
-                .retain(|rule| !may_be_fence(rule) || copied.contains(rule));
+                .retain(|rule| !may_be_fence(rule) || denials.contains(rule));
         }
         self.retain_unwanted_twice(&mut changes);
         self.show_missing(&changes.create);
@@ -198,32 +205,11 @@ impl AclCopy {
 
         let held_back = self
             .lockout_guard
-            .hold_back(&self.context, &acls.destination, &mut changes)
+            .hold_back(&self.context, scope.acls.destination, &mut changes)
             .await?;
+        let destination = context.destination.any(Lane::Control).await?;
         self.apply_and_report(&destination, changes).await?;
         held_back.map_or(Ok(()), |report| Err(AclError::failed(report)))
-    }
-
-    /// Returns all ACLs of both clusters.
-    async fn describe(
-        &self,
-        source: &Connection,
-        destination: &Connection,
-    ) -> Result<BySide<BTreeSet<AclRule>>, AclError> {
-        let limit = self.context.request_timeout;
-        let (source, destination) = tokio::join!(
-            describe_acls(source, limit),
-            describe_acls(destination, limit)
-        );
-
-        let source =
-            source.map_err(|error| acl_error(&self.context.source.tools(), &error, "Describe"))?;
-        let destination =
-            destination.map_err(|error| at_destination(&self.context.destination, &error))?;
-        Ok(BySide {
-            source,
-            destination,
-        })
     }
 
     /// Returns the facts that decide which ACLs to sync if the mirror is part of a *pair*, two
@@ -454,7 +440,7 @@ impl AclCopy {
         for (rule, response) in rules.iter().zip(responses) {
             match response {
                 Ok(()) => {
-                    debug!(mirror = %self.context.mirror, %rule, "ACL created");
+                    info!(mirror = %self.context.mirror, rule = rule.to_string(), "ACL created");
                     copied += 1;
                 }
                 Err(refusal) => {

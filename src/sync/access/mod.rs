@@ -10,6 +10,7 @@ mod lockout_guard;
 pub mod quotas;
 pub mod read_fence;
 pub mod read_only;
+mod scope;
 pub mod standby_fence;
 mod standbys;
 mod super_user;

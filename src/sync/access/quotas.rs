@@ -5,14 +5,18 @@
 //! The job runs once for each mirror, in the process that coordinates that mirror, while at least
 //! one topic is mirrored. After a failover the destination keeps its own quotas.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tracing::info;
+use truemirror_config::AclFilter;
 use truemirror_coordinator::Unavailable;
+use truemirror_domain::access::quotas::Quotas;
+use truemirror_domain::access::scope::Selection;
 use truemirror_domain::claims::{QuotaNotes, quota_notes};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::job_steps::quota_step;
-use truemirror_domain::side::BySide;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_kafka::admin::AdminError;
@@ -22,23 +26,32 @@ use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::network::connection::RequestError;
 use truemirror_wire::error_code::ErrorCode;
 
+use crate::access::acl_error::AclError;
+use crate::access::scope::{ScopeReading, read_acls};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::repeat_after_pause;
 use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 
-/// Copies quotas until the mirror stops. `client_id` is the name under which brokers know the
+/// Copies all quotas until the mirror stops. `client_id` is the name under which brokers know the
 /// mirror itself.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, client_id: Arc<str>) {
+    run_in_scope(context, client_id, AclFilter::default()).await;
+}
+
+/// Like [`run`], but only for the quotas in the scope of the mirror that has this `filter`.
+#[truemirror_host::boxed]
+pub async fn run_in_scope(context: MirrorContext, client_id: Arc<str>, filter: AclFilter) {
     let schedule = Schedule {
         interval: context.refresh_interval,
-        // One run opens two connections and waits for three responses, each with this timeout.
-        deadline: context.request_timeout.saturating_mul(5),
+        // One run opens two connections and waits for six responses, each with this timeout.
+        deadline: context.request_timeout.saturating_mul(8),
     };
     let job = QuotaCopy {
         context: context.clone(),
         client_id,
+        filter,
         logged_unsupported: false,
     };
     run_rounds(&context, JobName::Quotas, schedule, job).await;
@@ -80,6 +93,7 @@ enum QuotaRound {
 struct QuotaCopy {
     context: MirrorContext,
     client_id: Arc<str>,
+    filter: AclFilter,
     /// True once it has been logged that the source cannot list its quotas.
     logged_unsupported: bool,
 }
@@ -125,6 +139,8 @@ impl QuotaCopy {
                 return Err(round_error(&error, &tools, "DescribeConfigs"));
             }
         };
+
+        let at_source = self.in_scope(at_source).await?;
 
         let destination = self.context.destination.any(Lane::Control).await;
         let destination = destination.map_err(RoundError::unreached)?;
@@ -186,6 +202,33 @@ impl QuotaCopy {
         }
         refused.map_or(Ok(QuotaRound::Copied), |error| Err(unaltered(error)))
     }
+
+    /// Returns those of the source's `quotas` that the mirror syncs. Only ACLs tell whose quotas
+    /// they are, so these are all if the source has no authorizer.
+    async fn in_scope(&self, mut quotas: Quotas) -> Result<Quotas, RoundError> {
+        if self.filter.selects_all_topics() || quotas.is_empty() {
+            return Ok(quotas);
+        }
+
+        let context = &self.context;
+        let acls_of = async |side| match read_acls(context, side, "Describe").await {
+            Ok(acls) => Ok(Some(acls)),
+            Err(AclError::NoAuthorizer(_)) => Ok(None),
+            Err(AclError::Round(error)) => Err(error),
+        };
+        let Some(source) = acls_of(Side::Source).await? else {
+            return Ok(quotas);
+        };
+        let acls = BySide {
+            source,
+            destination: acls_of(Side::Destination).await?.unwrap_or_default(),
+        };
+
+        let reading = ScopeReading::with_topics(context, acls).await?;
+        let scope = reading.scope(context, &self.filter, BTreeSet::new());
+        quotas.retain(|entity, _| scope.governs_quota(entity));
+        Ok(quotas)
+    }
 }
 
 /// The error as a message, with a remedy for the operator. `operation` is the ACL operation that
@@ -212,7 +255,6 @@ fn round_error(error: &AdminError, tools: &Tools, operation: &str) -> RoundError
 
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::side::Side;
     use truemirror_kafka::admin::Refusal;
 
     use super::*;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::{info, warn};
-use truemirror_config::NameFilter;
+use truemirror_config::{NameFilter, TopicFilter};
 use truemirror_domain::claims::GroupConfigClaims;
 use truemirror_domain::job_steps::group_config_step;
 use truemirror_domain::side::{BySide, Side};
@@ -18,12 +18,11 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::configs::in_words;
 use truemirror_domain::topics::desired::{ConfigChange, Values};
+use truemirror_inventory::group_configs::synced_group_configs;
 use truemirror_kafka::admin::{Refusal, is_retriable_admin_error};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::configs::{
-    alter_group_configs, find_group_configs, read_group_configs,
-};
+use truemirror_kafka::consumer_groups::configs::{alter_group_configs, read_group_configs};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::groups::records::RoundRecords;
@@ -31,9 +30,15 @@ use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 
-/// Copies the configs of the groups that match `filter` every `interval` until the mirror stops.
+/// Copies the configs of the groups that match `filter` and read the selected `topics`, every
+/// `interval` until the mirror stops.
 #[truemirror_host::boxed]
-pub async fn run(context: MirrorContext, filter: NameFilter, interval: Duration) {
+pub async fn run(
+    context: MirrorContext,
+    filter: NameFilter,
+    topics: TopicFilter,
+    interval: Duration,
+) {
     let schedule = Schedule {
         interval: interval.min(context.refresh_interval),
         // If a run times out, the next one does the rest.
@@ -42,6 +47,7 @@ pub async fn run(context: MirrorContext, filter: NameFilter, interval: Duration)
     let job = GroupConfigCopy {
         context: context.clone(),
         filter,
+        topics,
         logged_denied: false,
         logged_conflicts: BTreeSet::new(),
         failure: None,
@@ -52,6 +58,7 @@ pub async fn run(context: MirrorContext, filter: NameFilter, interval: Duration)
 struct GroupConfigCopy {
     context: MirrorContext,
     filter: NameFilter,
+    topics: TopicFilter,
     /// True once it has been logged that the source denies access to a group's configs.
     logged_denied: bool,
     /// The groups for which it has been logged that another mirror sets different values.
@@ -225,15 +232,13 @@ impl GroupConfigCopy {
     ) -> Result<Vec<(Arc<str>, Values)>, RoundError> {
         let source = &self.context.source;
         let timeout = self.context.request_timeout;
-        let is_selected = |group: &str| self.filter.matches(group);
         let described =
-            find_group_configs(source, is_selected, copied.clone().into_iter(), timeout).await;
+            synced_group_configs(source, &self.filter, &self.topics, &copied, timeout).await;
         let described = described.map_err(RoundError::unreached)?;
 
         let mut groups = Vec::new();
-        for (group, values) in described.unwrap_or_default() {
+        for (group, values) in described {
             match values {
-                Ok(values) if values.is_empty() && !copied.contains(&group) => {}
                 Ok(values) => groups.push((group, values)),
                 // The permission is optional, and the group may have no configs.
                 Err(refusal) if refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED => {

@@ -599,7 +599,9 @@ mod long {
         );
         for (region, topic, reset, rate) in [(a, "a", "earliest", 1e9), (b, "b", "latest", 2e9)] {
             region.create_topic(topic, 1, 1, &[]).await;
+            commit(region, "g", &[(topic, 0, 0)], "").await;
             configure(region, "g", RESET, Some(reset)).await;
+            configure(region, "of-other-topics", RESET, Some(reset)).await;
             set_quota(region, USER, RATE, Some(rate)).await;
         }
         let keys = "[mirror.quotas]\nsync = true\n[mirror.groups]\ninterval = '1s'\n";
@@ -625,6 +627,7 @@ mod long {
         let settled = changes(&daemon);
         wait_rounds(&mut daemon, "quotas", 6).await;
         assert_eq!(changes(&daemon), settled);
+        wait_configs(hub, "of-other-topics", &[]).await;
 
         configure(a, "g", RESET, None).await;
         set_quota(b, USER, RATE, None).await;

@@ -246,7 +246,8 @@ mod long {
         tenant.init().await;
 
         let report = tenant.check().await;
-        assert_eq!(report.failures().count(), 0, "{report:#?}");
+        assert_eq!(report.failures().count(), 1, "{report:#?}");
+        report.row("FAIL", "User:shop would be denied access");
         report.row(
             "WARN",
             "transaction.max.timeout.ms is 900000 on new and 3600000 on old",
@@ -258,8 +259,13 @@ mod long {
             .wait_for("grep 'holds back 2 of the ACLs' <(truemirror status | tr -s ' \\n' ' ')")
             .await;
         wait_rules(&tenant.new.kafka, &[]).await;
-        let dry_run = terminal.enter("truemirror switch --to new --dry-run").await;
-        assert!(dry_run.contains("transaction.max.timeout.ms"), "{dry_run}");
+
+        // A closed cluster looks the same if truemirror has its access from a role.
+        let refusal = terminal.enter("! truemirror switch --to new --yes").await;
+        assert!(
+            refusal.contains("User:shop would be denied access"),
+            "{refusal}"
+        );
 
         let warning = report.row("WARN", "would be the first");
         assert_eq!(warning.check, "acls");
@@ -273,6 +279,10 @@ mod long {
             &[&own[..], &SHOP.acls(), &[fence]].concat(),
         )
         .await;
+        let dry_run = "truemirror switch --to new --dry-run";
+        tenant.terminal.wait_for(dry_run).await;
+        let dry_run = tenant.terminal.enter(dry_run).await;
+        assert!(dry_run.contains("transaction.max.timeout.ms"), "{dry_run}");
 
         tenant.complete().await;
         let client = "--bootstrap-server kafka-new:9093 --command-config";

@@ -9,6 +9,7 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::StrBytes;
 
+use crate::configs::quotas::{set_quota, wait_quotas};
 use crate::eventually;
 use crate::support::daemon::{Daemon, another_mirror, config};
 use crate::support::kafka::{ClusterOptions, KafkaCluster, shared_pair, unique};
@@ -326,7 +327,7 @@ async fn exactly_the_selected_acls_are_copied_unchanged() {
     create(source, &[&on_t[..], &more[..], &[other]].concat()).await;
     let own = read("t", "destination");
     create(destination, std::slice::from_ref(&own)).await;
-    let include = r#""TOPIC;t", "TOPIC;pay.*;READ;ALLOW;User:u2", 'TOPIC;\*', "GROUP""#;
+    let include = r#""TOPIC;t", "TOPIC;pay.*;READ;ALLOW;User:u2", 'TOPIC;\*', "GROUP;g""#;
     let (mut daemon, _) = mirrored(source, destination, include, &[]).await;
     let meant = [&on_t[..], &more[..], std::slice::from_ref(&own)].concat();
     wait_rules(destination, &meant).await;
@@ -382,7 +383,7 @@ async fn synced_acls_are_deleted_with_the_sources_but_the_destinations_own_are_k
     )
     .await;
     create(destination, std::slice::from_ref(&both)).await;
-    let (mut daemon, topic) = mirrored(source, destination, "\"*\"", &VERBOSE).await;
+    let (mut daemon, topic) = mirrored(source, destination, "'*;*;*;*;User:u'", &VERBOSE).await;
     wait_rules(
         destination,
         &[one.clone(), two.clone(), three.clone(), both.clone()],
@@ -429,6 +430,40 @@ async fn synced_acls_are_deleted_with_the_sources_but_the_destinations_own_are_k
     );
     assert_eq!(all(destination).await, left.iter().cloned().collect());
     assert_quiet(&daemon);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn acls_and_quotas_are_synced_only_for_the_selected_topics() {
+    const RATE: &str = "producer_byte_rate";
+    let lent = guarded_pair().await;
+    let source = lent.source;
+    let destination = lent.destination;
+    let [topic, shop, payroll] = ["orders", "shop", "payroll"].map(unique);
+    source.create_topic(&topic, 1, 1, &[]).await;
+    destination.create_topic(&payroll, 1, 1, &[]).await;
+
+    let on_group = |user: &str| rule((GROUP, user, LITERAL), user, "*", READ, ALLOW);
+    let of_shop = [read(&topic, &shop), on_group(&shop)];
+    let of_payroll = [read(&payroll, &payroll), on_group(&payroll)];
+    create(
+        source,
+        &[&of_shop[..], &of_payroll, &[read("*", "audit")]].concat(),
+    )
+    .await;
+    for user in [&payroll, &shop] {
+        set_quota(source, ("user", user), RATE, Some(1e9)).await;
+    }
+
+    let settings = "[mirror.acls]\ninclude = ['TOPIC', 'GROUP']\n[mirror.quotas]\nsync = true\n";
+    let from = source.direct_bootstrap();
+    let to = destination.direct_bootstrap();
+    let daemon = Daemon::start(&config(&from, &to, &[&topic], settings));
+
+    let wanted = [&of_shop[..], &[read(&topic, "audit")]].concat();
+    wait_rules(destination, &wanted).await;
+    wait_quotas(destination, ("user", &shop), &[(RATE, 1e9)]).await;
+    wait_quotas(destination, ("user", &payroll), &[]).await;
+    daemon.wait_logged(&["INFO", "ACL created", "audit"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,8 +7,9 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::job_steps::group_config_step;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::copied_configs;
+use truemirror_inventory::group_configs::synced_group_configs;
 use truemirror_kafka::admin::Refusal;
-use truemirror_kafka::consumer_groups::configs::{find_group_configs, read_group_configs};
+use truemirror_kafka::consumer_groups::configs::read_group_configs;
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::plan::rows::{Action, Row};
@@ -29,22 +30,15 @@ async fn changes(clusters: &MirrorClusters<'_>) -> Result<Vec<Row>, String> {
     let records = clusters.states.group_records(&mirror, |_| true);
     let copied = copied_configs(&records);
 
-    let is_selected = |group: &str| clusters.mirror.groups.filter.matches(group);
-    let copied_groups: Vec<Arc<str>> = copied.keys().cloned().collect();
-    let at_source = find_group_configs(
+    let at_source = synced_group_configs(
         &source.cluster,
-        is_selected,
-        copied_groups.into_iter(),
+        &clusters.mirror.groups.filter,
+        &clusters.mirror.topics.filter,
+        &copied.keys().cloned().collect(),
         source.time_limit,
     )
     .await;
     let at_source = at_source.map_err(|error| format!("{}: {}", source.name(), chain(&error)))?;
-    let mut at_source = at_source.unwrap_or_default();
-
-    // A group without configs matters only if `run` has copied some, which it would then remove.
-    at_source.retain(|group, values| {
-        copied.contains_key(group) || !values.as_ref().is_ok_and(|values| values.is_empty())
-    });
 
     let groups: Vec<Arc<str>> = at_source.keys().cloned().collect();
     let at_destination =

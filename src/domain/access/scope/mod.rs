@@ -1,0 +1,344 @@
+//! Decides which ACLs and quotas a mirror may change: its *scope*. Clusters are shared, so the
+//! scope follows the selected topics, and leaves the access to all other topics alone.
+//!
+//! A *wide* ACL has a prefix or `*` as its resource name. *Other topics* are the topics of the
+//! destination that the mirror does not mirror.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use super::authorizer::{ANY_ENDING, Acls, EVERYBODY, allows};
+use super::own_principals::own_principals;
+use super::quotas::QuotaEntity;
+use crate::side::BySide;
+use crate::topics::desired::may_be_mirrored;
+use crate::topics::read_only::is_probe;
+
+/// What `mirror.acls.include` says about an ACL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Inclusion {
+    Omitted,
+    /// A pattern such as `TOPIC` includes the ACL, if it belongs to the selected topics.
+    General,
+    /// A pattern names its resource or its principal, so it is synced whatever the topics are.
+    Named,
+}
+
+/// The part of a mirror's configuration that its scope depends on. Topics have their names on the
+/// destination.
+pub trait Selection: Sync {
+    fn inclusion(&self, rule: &AclRule) -> Inclusion;
+    fn names_principal(&self, principal: &str) -> bool;
+    fn selects_topic(&self, name: &str) -> bool;
+    /// True if a selected topic, which need not exist yet, can begin with `prefix`.
+    fn may_select_topic_with(&self, prefix: &str) -> bool;
+    /// True if the mirror selects every topic that it does not exclude.
+    fn selects_all_topics(&self) -> bool;
+    /// True if the ACL applies only to groups that the mirror excludes.
+    fn excludes_groups_of(&self, rule: &AclRule) -> bool;
+}
+
+/// The topics that truemirror knows.
+#[derive(Clone, Debug, Default)]
+pub struct KnownTopics {
+    /// The topics that the mirror has a state record of, including kept copies and finished topics.
+    pub recorded: BTreeSet<Arc<str>>,
+    /// The topics that each cluster shows to truemirror.
+    pub listed: BySide<BTreeSet<Arc<str>>>,
+}
+
+pub struct ScopeFacts<'f> {
+    pub selection: &'f dyn Selection,
+    pub acls: BySide<&'f BTreeSet<AclRule>>,
+    pub topics: KnownTopics,
+    /// The ACLs that the state topics list for this mirror, or for the opposite one of its pair.
+    pub copied: BTreeSet<AclRule>,
+    pub is_pair: bool,
+    pub state_topic: &'f str,
+    /// The principal that truemirror authenticates as on the source, unless only the brokers know
+    /// it.
+    pub source_principal: Option<&'f str>,
+}
+
+/// A wide ACL of the source that is replaced with literal ACLs on the mirrored topics.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Narrowed<'f> {
+    pub rule: &'f AclRule,
+    /// One of the other topics that it covers. Ends with `*` if only their prefix is known.
+    pub other_topic: String,
+}
+
+pub struct Scope<'f> {
+    selection: &'f dyn Selection,
+    pub acls: BySide<&'f BTreeSet<AclRule>>,
+    pub copied: BTreeSet<AclRule>,
+    is_pair: bool,
+    is_whole_cluster: bool,
+    mirrored: BTreeSet<Arc<str>>,
+    /// A prefix that an ACL names is represented by a name that ends with [`ANY_ENDING`].
+    other_topics: BTreeSet<Arc<str>>,
+    principals: Principals<'f>,
+}
+
+#[derive(Default)]
+struct Principals<'f> {
+    /// truemirror's own on the source.
+    own: BTreeSet<&'f str>,
+    /// The source allows them something on a selected topic.
+    of_selected: BTreeSet<&'f str>,
+    /// The source allows them something on topics that are not selected.
+    of_unselected: BTreeSet<&'f str>,
+    /// The destination allows them something on another topic.
+    of_other_topics: BTreeSet<&'f str>,
+    /// The source lets all users read or write a selected topic, so its clients need no topic ACL.
+    includes_unnamed: bool,
+}
+
+impl<'f> Scope<'f> {
+    pub fn new(facts: ScopeFacts<'f>) -> Self {
+        let selection = facts.selection;
+        let KnownTopics { recorded, listed } = &facts.topics;
+        let candidates = recorded.union(&listed.source);
+        let mirrored = candidates
+            .filter(|name| selection.selects_topic(name) && may_be_mirrored(name, false))
+            .cloned()
+            .collect();
+
+        let mut scope = Self {
+            other_topics: other_topics(&facts, &mirrored),
+            mirrored,
+            selection,
+            acls: facts.acls,
+            copied: facts
+                .copied
+                .into_iter()
+                .filter(|rule| !is_probe(rule))
+                .collect(),
+            is_pair: facts.is_pair,
+            is_whole_cluster: selection.selects_all_topics(),
+            principals: Principals::default(),
+        };
+        scope.principals = Principals {
+            own: own_principals(facts.acls.source, facts.state_topic, facts.source_principal),
+            ..scope.find_principals()
+        };
+        scope
+    }
+
+    fn find_principals(&self) -> Principals<'f> {
+        let mut principals = Principals::default();
+        for rule in topic_grants(self.acls.source) {
+            let principal = &*rule.principal;
+            if covers_selected(self.selection, rule) {
+                principals.of_selected.insert(principal);
+                principals.includes_unnamed |= principal == EVERYBODY && allows_use(rule);
+            } else {
+                principals.of_unselected.insert(principal);
+            }
+        }
+
+        let grants = topic_grants(self.acls.destination);
+        principals.of_other_topics = grants
+            .filter(|rule| self.other_topic_of(rule).is_some())
+            .map(|rule| &*rule.principal)
+            .collect();
+        if !self.other_topics.is_empty() {
+            principals.of_other_topics.insert(EVERYBODY);
+        }
+        principals
+    }
+
+    /// True if the mirror may create or remove this ACL on the destination. An ACL outside of the
+    /// scope stays as it is, even if the mirror has copied it earlier.
+    pub fn governs(&self, rule: &AclRule) -> bool {
+        if self.selection.inclusion(rule) != Inclusion::General {
+            return true;
+        }
+
+        match rule.resource_type {
+            ResourceType::Topic => {
+                covers_selected(self.selection, rule)
+                    && (rule.names_one_resource() || self.other_topic_of(rule).is_none())
+            }
+            ResourceType::Group if self.selection.excludes_groups_of(rule) => false,
+            _ if self.is_whole_cluster => true,
+            ResourceType::Group | ResourceType::TransactionalId => self.is_for_client(rule),
+            ResourceType::Cluster if rule.operation == Operation::IdempotentWrite => {
+                self.is_for_client(rule)
+            }
+            // These give power over all topics, or over other users.
+            ResourceType::Cluster | ResourceType::DelegationToken | ResourceType::User => false,
+        }
+    }
+
+    /// True if the ACL's principal is a client of the selected topics. A principal without any
+    /// topic ACL stays one for its copied ACLs, so that their copies are removed with them.
+    fn is_for_client(&self, rule: &AclRule) -> bool {
+        let principals = &self.principals;
+        let may_be_client = principals.includes_unnamed || self.copied.contains(rule);
+
+        principals.of_selected.contains(&*rule.principal)
+            || (may_be_client && !principals.of_unselected.contains(&*rule.principal))
+    }
+
+    /// True if the configuration includes the ACL, and it is for an application.
+    ///
+    /// Older versions also copied the ACLs of truemirror's own principal, and truemirror may depend
+    /// on those copies by now. So they are kept, but not created again.
+    pub fn includes(&self, rule: &AclRule) -> bool {
+        let is_copy = || self.copied.contains(rule) && self.acls.destination.contains(rule);
+
+        self.selection.inclusion(rule) != Inclusion::Omitted
+            && (!self.principals.own.contains(&*rule.principal) || is_copy())
+    }
+
+    /// The ACLs that the destination should have: those of the source that are in the scope, and
+    /// the literal ACLs that replace the [narrowed](Self::narrowed) ones.
+    pub fn wanted(&self) -> BTreeSet<AclRule> {
+        let BySide {
+            source,
+            destination,
+        } = self.acls;
+
+        // The opposite mirror has made literal ACLs from wide ones that only our destination has.
+        // If these came back, they would outlast the revocation of their original.
+        let originals = destination.difference(source);
+        let originals = Acls::new(originals.filter(|rule| !rule.names_one_resource()));
+        let has_original = |rule: &AclRule| {
+            let wide = originals.on(ResourceType::Topic, &rule.resource_name);
+            let mut literals = wide.iter().map(|wide| literal(wide, &rule.resource_name));
+            literals.any(|literal| literal == *rule)
+        };
+        let would_return = |rule: &AclRule| {
+            self.is_pair
+                && self.copied.contains(rule)
+                && !destination.contains(rule)
+                && has_original(rule)
+        };
+
+        let governed = source
+            .iter()
+            .filter(|rule| self.governs(rule) && !would_return(rule));
+        let mut wanted = self.substitutes();
+        wanted.extend(governed.cloned());
+        wanted.retain(|rule| self.includes(rule));
+        wanted
+    }
+
+    /// The literal ACLs that replace the narrowed ones.
+    pub fn substitutes(&self) -> BTreeSet<AclRule> {
+        let narrowed = self.narrowed().into_iter();
+        narrowed
+            .flat_map(|Narrowed { rule, .. }| {
+                let topics = rule.covered_topics(&self.mirrored);
+                topics.map(move |topic| literal(rule, topic))
+            })
+            .collect()
+    }
+
+    /// The wide ACLs that cover selected topics, but are not copied because they would also open or
+    /// close another topic.
+    pub fn narrowed(&self) -> Vec<Narrowed<'f>> {
+        let missing = self.acls.source.difference(self.acls.destination);
+        missing
+            .filter(|rule| self.is_too_wide(rule) && self.includes(rule))
+            .filter_map(|rule| {
+                let other_topic = self.other_topic_of(rule)?.replace(ANY_ENDING, "*");
+                Some(Narrowed { rule, other_topic })
+            })
+            .collect()
+    }
+
+    /// True if the ACL covers selected topics, and is out of the scope only because it also covers
+    /// another topic.
+    pub(crate) fn is_too_wide(&self, rule: &AclRule) -> bool {
+        rule.resource_type == ResourceType::Topic
+            && covers_selected(self.selection, rule)
+            && !self.governs(rule)
+    }
+
+    /// True if the principal may have applications on the destination that have nothing to do with
+    /// the selected topics. A mirror of all topics makes no such distinction.
+    pub(crate) fn is_shared(&self, principal: &str) -> bool {
+        !self.is_whole_cluster && self.principals.of_other_topics.contains(principal)
+    }
+
+    /// True if the mirror syncs the quotas of this entity. Those of a client ID, of an address and
+    /// the defaults can apply to any application, so only a mirror of all topics syncs them.
+    pub fn governs_quota(&self, entity: &QuotaEntity) -> bool {
+        let is_client = |principal: String| {
+            self.selection.names_principal(&principal)
+                || (self.principals.of_selected.contains(&*principal)
+                    && !self.is_shared(&principal))
+        };
+        self.is_whole_cluster || entity.principal().is_some_and(is_client)
+    }
+
+    fn other_topic_of(&self, rule: &AclRule) -> Option<&Arc<str>> {
+        rule.covered_topics(&self.other_topics).next()
+    }
+}
+
+/// Finds the other topics: those that the destination shows, and those that its ACLs name.
+fn other_topics(facts: &ScopeFacts<'_>, mirrored: &BTreeSet<Arc<str>>) -> BTreeSet<Arc<str>> {
+    let selection = facts.selection;
+
+    // A selected topic that only the destination has is about to be mirrored by the opposite mirror
+    // of a pair. Without a pair, it belongs to somebody else.
+    let listed = facts.topics.listed.destination.difference(mirrored);
+    let listed = listed.filter(|name| !(facts.is_pair && selection.selects_topic(name)));
+
+    let own = own_principals(facts.acls.destination, facts.state_topic, None);
+    let named = facts.acls.destination.iter().filter(|rule| {
+        rule.resource_type == ResourceType::Topic
+            && !own.contains(&*rule.principal)
+            && !covers_selected(selection, rule)
+    });
+    let named = named.map(|rule| match rule.pattern_type {
+        PatternType::Literal => Arc::clone(&rule.resource_name),
+        PatternType::Prefixed => format!("{}{ANY_ENDING}", rule.resource_name).into(),
+    });
+
+    let is_internal = |name: &str| {
+        name.starts_with("__") || name == facts.state_topic || !may_be_mirrored(name, false)
+    };
+    listed
+        .cloned()
+        .chain(named)
+        .filter(|name| !is_internal(name))
+        .collect()
+}
+
+/// True if a topic ACL applies to a selected topic, which need not exist yet.
+fn covers_selected(selection: &dyn Selection, rule: &AclRule) -> bool {
+    match rule.pattern_type {
+        PatternType::Prefixed => selection.may_select_topic_with(&rule.resource_name),
+        PatternType::Literal => {
+            !rule.names_one_resource() || selection.selects_topic(&rule.resource_name)
+        }
+    }
+}
+
+/// The ACLs that allow something on topics.
+pub(crate) fn topic_grants(rules: &BTreeSet<AclRule>) -> impl Iterator<Item = &AclRule> {
+    rules.iter().filter(|rule| {
+        rule.resource_type == ResourceType::Topic && rule.permission == Permission::Allow
+    })
+}
+
+/// True if the ACL lets clients consume or produce.
+pub(crate) fn allows_use(rule: &AclRule) -> bool {
+    allows(rule, Operation::Read) || allows(rule, Operation::Write)
+}
+
+fn literal(wide: &AclRule, topic: &Arc<str>) -> AclRule {
+    AclRule {
+        resource_name: Arc::clone(topic),
+        pattern_type: PatternType::Literal,
+        ..wide.clone()
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;
