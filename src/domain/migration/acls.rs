@@ -105,15 +105,14 @@ impl<'r> Restriction<'r> {
     /// True if an application on the destination may depend on an ACL that covers none of the
     /// topics that have moved there.
     fn may_be_in_use(&self, rule: &AclRule) -> bool {
-        let principal = &*rule.principal;
         if rule.resource_type != ResourceType::Topic {
-            return self.scope.is_shared(principal);
+            return self.scope.is_shared(rule);
         }
 
         // A moved application can read the copy of a topic that has not moved, but cannot write it.
-        let has_moved = match principal {
+        let has_moved = match &*rule.principal {
             EVERYBODY => !self.moved.is_empty(),
-            _ => self.moved.contains(principal) || self.moved.contains(EVERYBODY),
+            principal => self.moved.contains(principal) || self.moved.contains(EVERYBODY),
         };
         has_moved && NEEDED_TO_CONSUME.contains(&rule.operation)
     }

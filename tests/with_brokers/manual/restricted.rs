@@ -246,8 +246,7 @@ mod long {
         tenant.init().await;
 
         let report = tenant.check().await;
-        assert_eq!(report.failures().count(), 1, "{report:#?}");
-        report.row("FAIL", "User:shop would be denied access");
+        assert_eq!(report.failures().count(), 0, "{report:#?}");
         report.row(
             "WARN",
             "transaction.max.timeout.ms is 900000 on new and 3600000 on old",

@@ -258,10 +258,12 @@ impl<'f> Scope<'f> {
             && !self.governs(rule)
     }
 
-    /// True if the principal may have applications on the destination that have nothing to do with
-    /// the selected topics. A mirror of all topics makes no such distinction.
-    pub(crate) fn is_shared(&self, principal: &str) -> bool {
-        !self.is_whole_cluster && self.principals.of_other_topics.contains(principal)
+    /// True if the ACL is synced only for the sake of the selected topics, and its principal may
+    /// also need it for another topic.
+    pub(crate) fn is_shared(&self, rule: &AclRule) -> bool {
+        !self.is_whole_cluster
+            && self.selection.inclusion(rule) == Inclusion::General
+            && self.principals.of_other_topics.contains(&*rule.principal)
     }
 
     /// True if the mirror syncs the quotas of this entity. Those of a client ID, of an address and
@@ -270,7 +272,7 @@ impl<'f> Scope<'f> {
         let is_client = |principal: String| {
             self.selection.names_principal(&principal)
                 || (self.principals.of_selected.contains(&*principal)
-                    && !self.is_shared(&principal))
+                    && !self.principals.of_other_topics.contains(&*principal))
         };
         self.is_whole_cluster || entity.principal().is_some_and(is_client)
     }

@@ -171,11 +171,12 @@ pub const PERMISSIONS: &[Permission] = &[
         source: &[],
         destination: &[ALTER],
     },
+    // The ACLs tell which quotas belong to the selected topics.
     Permission {
         when: When::Quotas,
         on: Resource::Cluster,
         source: &[DESCRIBE_CONFIGS],
-        destination: &[ALTER_CONFIGS],
+        destination: &[DESCRIBE, ALTER_CONFIGS],
     },
     // With a topic prefix, a group may consume the prefixed copy of a topic on the source whose
     // original is on the destination. Committing its offset for the original needs Read on that
