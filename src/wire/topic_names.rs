@@ -373,8 +373,14 @@ impl Translation for admin::DeleteAclsRequest {
         Some(request)
     }
 
-    /// The response lists the deleted ACLs, but truemirror does not read their names.
-    fn prepend_prefix(_: &mut admin::DeleteAclsResponse, _: &TopicPrefix) {}
+    fn prepend_prefix(response: &mut admin::DeleteAclsResponse, prefix: &TopicPrefix) {
+        let results = response.filter_results.iter_mut();
+        for acl in results.flat_map(|result| &mut result.matching_acls) {
+            if acl.resource_type == TOPIC {
+                acl.resource_name.rename_to_copy(prefix);
+            }
+        }
+    }
 }
 
 impl Translation for admin::OffsetFetchRequest {

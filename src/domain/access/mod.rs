@@ -3,6 +3,7 @@
 
 pub mod acls;
 pub mod authorizer;
+pub mod deletions;
 pub mod first_acls;
 pub mod hosts;
 pub mod own_principals;

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use kafka_protocol::messages::describe_acls_response::DescribeAclsResource;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use truemirror_domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use truemirror_domain::access::deletions::Filter;
 use truemirror_domain::topics::read_only::{denied_of_cluster, probe, probe_group};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;
@@ -191,20 +193,71 @@ pub async fn delete_acls(
     rules: &[AclRule],
     timeout: Duration,
 ) -> Result<Vec<Result<(), Refusal>>, AdminError> {
-    let filters = rules.iter().map(|rule| {
-        DeleteAclsFilter::default()
-            .with_resource_type_filter(rule.resource_type.number())
-            .with_resource_name_filter(Some(text(&rule.resource_name)))
-            .with_pattern_type_filter(rule.pattern_type.number())
-            .with_principal_filter(Some(text(&rule.principal)))
-            .with_host_filter(Some(text(&rule.host)))
-            .with_operation(rule.operation.number())
-            .with_permission_type(rule.permission.number())
-    });
-    let request = DeleteAclsRequest::default().with_filters(filters.collect());
+    let filters = rules.iter().map(exact_filter).collect();
+    let results = delete(connection, filters, timeout).await?;
+    Ok(results.iter().map(filter_outcome).collect())
+}
 
+/// What a DeleteAcls request has done.
+#[derive(Debug)]
+pub struct Deleted {
+    pub rules: BTreeSet<AclRule>,
+    /// Why some ACLs may have stayed.
+    pub refusal: Option<Refusal>,
+}
+
+/// Deletes the ACLs that differ from `example` at most in topic and principal, and that one of
+/// `filters` matches.
+///
+/// # Errors
+/// As [`delete_acls`].
+pub async fn delete_matching_acls(
+    connection: &Connection,
+    example: &AclRule,
+    filters: &[Filter],
+    timeout: Duration,
+) -> Result<Deleted, AdminError> {
+    let filters = filters.iter().map(|filter| {
+        exact_filter(example)
+            .with_resource_name_filter(filter.topic.as_deref().map(text))
+            .with_principal_filter(filter.principal.as_deref().map(text))
+    });
+    let results = delete(connection, filters.collect(), timeout).await?;
+
+    let matching = results.iter().flat_map(|result| &result.matching_acls);
+    let deleted = matching.filter(|acl| acl.error_code == ErrorCode::NONE.0);
+    let rules = deleted.map(|acl| AclRule {
+        resource_name: acl.resource_name.as_str().into(),
+        principal: acl.principal.as_str().into(),
+        ..example.clone()
+    });
+    Ok(Deleted {
+        rules: rules.collect(),
+        refusal: results
+            .iter()
+            .find_map(|result| filter_outcome(result).err()),
+    })
+}
+
+fn exact_filter(rule: &AclRule) -> DeleteAclsFilter {
+    DeleteAclsFilter::default()
+        .with_resource_type_filter(rule.resource_type.number())
+        .with_resource_name_filter(Some(text(&rule.resource_name)))
+        .with_pattern_type_filter(rule.pattern_type.number())
+        .with_principal_filter(Some(text(&rule.principal)))
+        .with_host_filter(Some(text(&rule.host)))
+        .with_operation(rule.operation.number())
+        .with_permission_type(rule.permission.number())
+}
+
+async fn delete(
+    connection: &Connection,
+    filters: Vec<DeleteAclsFilter>,
+    timeout: Duration,
+) -> Result<Vec<DeleteAclsFilterResult>, AdminError> {
+    let request = DeleteAclsRequest::default().with_filters(filters);
     let response = connection.call(&request, timeout).await?;
-    if response.filter_results.len() != rules.len() {
+    if response.filter_results.len() != request.filters.len() {
         return Err(left_out("DeleteAcls", SUBJECT));
     }
 
@@ -215,13 +268,13 @@ pub async fn delete_acls(
         let message = first.error_message.as_ref();
         ensure_accepted("DeleteAcls", SUBJECT, first.error_code, message)?;
     }
+    Ok(response.filter_results)
+}
 
-    let results = response.filter_results.into_iter().map(|result| {
-        outcome(result.error_code, result.error_message.as_ref())?;
-        let mut matching = result.matching_acls.into_iter();
-        matching.try_for_each(|acl| outcome(acl.error_code, acl.error_message.as_ref()))
-    });
-    Ok(results.collect())
+fn filter_outcome(result: &DeleteAclsFilterResult) -> Result<(), Refusal> {
+    outcome(result.error_code, result.error_message.as_ref())?;
+    let mut matching = result.matching_acls.iter();
+    matching.try_for_each(|acl| outcome(acl.error_code, acl.error_message.as_ref()))
 }
 
 /// True if the connected broker lets us describe this group. Any broker can tell, not only the

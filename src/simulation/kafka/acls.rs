@@ -1,10 +1,14 @@
 //! The ACL requests and the authorizer of the in-memory Kafka cluster. It enforces only the ACLs
-//! that deny Write on a topic, and those that hide a topic. Nobody is a superuser.
+//! that deny Write on a topic, and those that hide a topic or a group. Nobody is a superuser.
+
+use std::collections::BTreeSet;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
+use kafka_protocol::messages::delete_acls_response::{
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl,
+};
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
@@ -27,6 +31,9 @@ pub(crate) const APPLICATIONS: &str = "User:applications";
 
 /// In an ACL filter, matches any resource type, pattern type, operation or permission.
 const ANY: i8 = 1;
+
+/// The controller rejects a request that would remove more ACLs.
+const MAX_RECORDS_PER_USER_OP: usize = 10_000;
 
 fn rule(new: &AclCreation) -> AclRule {
     AclRule {
@@ -116,6 +123,14 @@ impl State {
         })
     }
 
+    pub(super) fn hides_group(&self, group: &str) -> bool {
+        self.acls.iter().any(|rule| {
+            (rule.permission, rule.operation) == (Permission::Deny, Operation::Describe)
+                && (rule.resource_type, &*rule.resource_name) == (ResourceType::Group, group)
+                && [TRUEMIRROR, "User:*"].contains(&&*rule.principal)
+        })
+    }
+
     fn acl_error_code(&self) -> i16 {
         if self.has_authorizer {
             ErrorCode::NONE.0
@@ -134,7 +149,8 @@ impl State {
             .with_operation(request.operation)
             .with_permission_type(request.permission_type);
 
-        let selected = self.acls.iter().filter(|rule| is_selected(rule, &filter));
+        let shown = self.acls.difference(&self.unshown_acls);
+        let selected = shown.filter(|rule| is_selected(rule, &filter));
         let resources = selected.map(|rule| {
             let acl = AclDescription::default()
                 .with_principal(text(&rule.principal))
@@ -173,17 +189,39 @@ impl State {
     }
 
     pub(super) fn delete_acls(&mut self, request: DeleteAclsRequest) -> DeleteAclsResponse {
-        let cluster = self.name;
-        self.acls.retain(|rule| {
-            let mut filters = request.filters.iter();
-            let is_deleted = filters.any(|filter| is_selected(rule, filter));
-            if is_deleted {
-                info!(cluster, %rule, "an ACL is deleted");
-            }
-            !is_deleted
-        });
+        let mut doomed = BTreeSet::new();
+        let mut results = Vec::new();
+        for filter in &request.filters {
+            let selected =
+                Vec::from_iter(self.acls.iter().filter(|rule| is_selected(rule, filter)));
+            let result = DeleteAclsFilterResult::default()
+                .with_error_code(self.acl_error_code())
+                .with_matching_acls(selected.iter().copied().map(matching_acl).collect());
+            results.push(result);
+            doomed.extend(selected.into_iter().cloned());
+        }
+        self.deletion_filters += request.filters.len();
 
-        let result = DeleteAclsFilterResult::default().with_error_code(self.acl_error_code());
-        DeleteAclsResponse::default().with_filter_results(vec![result; request.filters.len()])
+        if doomed.len() > MAX_RECORDS_PER_USER_OP {
+            let rejection = DeleteAclsFilterResult::default();
+            results.fill(rejection.with_error_code(ErrorCode::INVALID_REQUEST.0));
+        } else if self.has_authorizer {
+            for rule in doomed {
+                info!(cluster = self.name, %rule, "an ACL is deleted");
+                self.acls.remove(&rule);
+            }
+        }
+        DeleteAclsResponse::default().with_filter_results(results)
     }
+}
+
+fn matching_acl(rule: &AclRule) -> DeleteAclsMatchingAcl {
+    DeleteAclsMatchingAcl::default()
+        .with_resource_type(rule.resource_type.number())
+        .with_resource_name(text(&rule.resource_name))
+        .with_pattern_type(rule.pattern_type.number())
+        .with_principal(text(&rule.principal))
+        .with_host(text(&rule.host))
+        .with_operation(rule.operation.number())
+        .with_permission_type(rule.permission.number())
 }

@@ -337,6 +337,12 @@ impl State {
         request: DescribeGroupsRequest,
     ) -> DescribeGroupsResponse {
         let groups = request.groups.into_iter().map(|id| {
+            if self.hides_group(id.as_str()) {
+                return DescribedGroup::default()
+                    .with_group_id(id)
+                    .with_error_code(ErrorCode::GROUP_AUTHORIZATION_FAILED.0);
+            }
+
             self.groups.get_mut(id.as_str()).map(Group::advance);
             let group = self.groups.get(id.as_str());
             let members = group.into_iter().flat_map(|group| {

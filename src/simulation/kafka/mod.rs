@@ -121,6 +121,10 @@ pub(crate) struct State {
     pub(crate) create_denied: BTreeSet<Arc<str>>,
     pub(crate) has_authorizer: bool,
     pub(crate) acls: BTreeSet<AclRule>,
+    /// ACLs that the controller has, but that the brokers do not list yet.
+    pub(crate) unshown_acls: BTreeSet<AclRule>,
+    /// The number of filters in all DeleteAcls requests. Each costs a scan of all ACLs.
+    pub(crate) deletion_filters: usize,
     /// The applications use this cluster, so no mirror may append to their topics.
     pub(crate) has_applications: bool,
     /// A topic to which a mirror has appended although `has_applications` was set.

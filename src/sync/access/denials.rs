@@ -9,22 +9,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use tracing::warn;
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::deletions;
 use truemirror_domain::topics::read_fence::read_denial;
 use truemirror_domain::topics::read_only::rule;
 use truemirror_domain::topics::write_fence::ClusterAcls;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::admin::acls::{
-    ACLS_AT_ONCE, create_acls, delete_acls, describe_acls, describe_acls_of_kind,
+    ACLS_AT_ONCE, create_acls, delete_matching_acls, describe_acls, describe_acls_of_kind,
 };
 use truemirror_kafka::admin::permissions::{ALTER, WRITE, allowed, lacks};
 use truemirror_kafka::admin::{AdminError, Refusal, describe_cluster};
 use truemirror_kafka::cluster::{Cluster, Lane};
-use truemirror_wire::error_code::ErrorCode;
 
 use crate::access::acl_error::{AclError, acl_error, remedy};
 use crate::access::super_user::wait_for_rules;
-use crate::jobs::RoundError;
 
 /// What a broker shows when it has applied a change of ACLs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,9 +48,13 @@ impl Denials<'_> {
 
     /// All ACLs of the cluster.
     pub async fn all_acls(self) -> Result<ClusterAcls, AclError> {
+        Ok(ClusterAcls::new(self.all_rules().await?))
+    }
+
+    pub(super) async fn all_rules(self) -> Result<BTreeSet<AclRule>, AclError> {
         let connection = self.cluster.any(Lane::Control).await?;
         let rules = describe_acls(&connection, self.timeout).await;
-        Ok(ClusterAcls::new(rules.map_err(|error| self.error(&error))?))
+        rules.map_err(|error| self.error(&error))
     }
 
     /// Fails if truemirror is not permitted to change ACLs. Call it before listing an ACL in the
@@ -108,81 +112,109 @@ impl Denials<'_> {
 
     /// Creates denials. Does not wait for the brokers: see [`Self::wait_until_applied`].
     pub async fn create(self, rules: &[AclRule]) -> Result<(), AclError> {
+        match self.try_create(rules).await?.first() {
+            Some((rule, refusal)) => Err(self.rejected("create", rule, refusal)),
+            None => Ok(()),
+        }
+    }
+
+    /// Like [`Self::create`], but returns the ACLs that the cluster has rejected.
+    pub(super) async fn try_create(
+        self,
+        rules: &[AclRule],
+    ) -> Result<Vec<(AclRule, Refusal)>, AclError> {
         let connection = self.cluster.any(Lane::Control).await?;
+        let mut rejected = Vec::new();
         for chunk in rules.chunks(ACLS_AT_ONCE) {
             let responses = create_acls(&connection, chunk, self.timeout).await;
             let responses = responses.map_err(|error| self.error(&error))?;
-            self.check_responses("create", chunk, responses)?;
+            for (rule, response) in chunk.iter().zip(responses) {
+                rejected.extend(response.err().map(|refusal| (rule.clone(), refusal)));
+            }
         }
-        Ok(())
+        Ok(rejected)
     }
 
     /// Waits until every broker applies these denials. An unreachable broker is an error: clients
     /// may still reach it.
     pub async fn wait_until_applied(self, rules: &[AclRule]) -> Result<(), AclError> {
-        self.wait(rules, Expected::Present).await
+        self.wait(&rules.iter().cloned().collect(), Expected::Present)
+            .await
     }
 
     /// Removes denials, and waits until no reachable broker applies them.
     pub async fn remove(self, rules: &[AclRule]) -> Result<(), AclError> {
-        let removed = self.delete(rules).await;
-
-        // A cluster that rejects the removal may also have rejected the creation of a denial that
-        // the state topic lists. If none of the ACLs exists, there is nothing to remove.
-        if matches!(removed, Err(AclError::Round(RoundError::Failed(_))))
-            && let Some(example) = rules.first()
-            && let Ok(existing) = self.existing_like(example).await
-            && !rules.iter().any(|rule| existing.contains(rule))
-        {
-            return Ok(());
-        }
-        removed
-    }
-
-    async fn delete(self, rules: &[AclRule]) -> Result<(), AclError> {
-        let connection = self.cluster.any(Lane::Control).await?;
-        for chunk in rules.chunks(ACLS_AT_ONCE) {
-            match delete_acls(&connection, chunk, self.timeout).await {
-                Ok(responses) => self.check_responses("remove", chunk, responses)?,
-                // Without an authorizer nobody is denied anything.
-                Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => return Ok(()),
-                Err(error) => return Err(self.error(&error)),
-            }
-        }
-
-        self.wait(rules, Expected::Absent).await
-    }
-
-    /// Fails with the first rejected ACL.
-    fn check_responses(
-        self,
-        what: &str,
-        rules: &[AclRule],
-        responses: Vec<Result<(), Refusal>>,
-    ) -> Result<(), AclError> {
-        let mut outcomes = rules.iter().zip(responses);
-        let first = outcomes.find_map(|(rule, response)| Some((rule, response.err()?)));
-        let Some((rule, refusal)) = first else {
+        let rules: BTreeSet<AclRule> = rules.iter().cloned().collect();
+        let Some(example) = rules.first() else {
             return Ok(());
         };
 
-        let tools = self.cluster.tools();
-        Err(AclError::failed(format!(
-            "the {} rejected the request to {what} {rule}: {refusal}{}",
-            tools.side(),
-            remedy(&tools, &refusal)
-        )))
+        let existing = match self.existing_like(example).await {
+            Err(AclError::NoAuthorizer(_)) => {
+                // Nobody is denied anything without an authorizer, and no request can reach the
+                // ACLs that may still be stored.
+                let tools = self.cluster.tools();
+                warn!(
+                    "{} has no authorizer any more. If you enable one again, old ACLs may deny \
+                     access, such as {example}. Look for them with {} --list",
+                    tools.name(),
+                    tools.command("kafka-acls.sh")
+                );
+                return Ok(());
+            }
+            existing => existing?,
+        };
+
+        for filters in deletions::requests(&rules, &existing) {
+            let connection = self.cluster.any(Lane::Control).await?;
+            let deleted = delete_matching_acls(&connection, example, &filters, self.timeout).await;
+            let deleted = deleted.map_err(|error| self.error(&error))?;
+            self.restore(&deleted.rules - &rules).await?;
+
+            // A cluster that rejects the removal may also have rejected the creation of a denial
+            // that the state topic lists. If none of the ACLs exists, there is nothing to remove.
+            if let Some(refusal) = deleted.refusal
+                && let Some(rule) = rules.intersection(&existing).next()
+            {
+                return Err(self.rejected("remove", rule, &refusal));
+            }
+        }
+        self.wait(&rules, Expected::Absent).await
     }
 
-    async fn wait(self, rules: &[AclRule], expected: Expected) -> Result<(), AclError> {
+    /// Creates the denials of others again. A filter matches one if it is newer than the list of
+    /// ACLs that the filter was chosen from.
+    async fn restore(self, rules: BTreeSet<AclRule>) -> Result<(), AclError> {
         if rules.is_empty() {
             return Ok(());
         }
 
-        let rules: BTreeSet<AclRule> = rules.iter().cloned().collect();
+        for rule in &rules {
+            warn!(
+                cluster = self.cluster.name(), %rule,
+                "an ACL that somebody had just created was removed with a fence, creating it again"
+            );
+        }
+        self.create(&Vec::from_iter(rules)).await
+    }
+
+    pub(super) fn rejected(self, what: &str, rule: &AclRule, refusal: &Refusal) -> AclError {
+        let tools = self.cluster.tools();
+        AclError::failed(format!(
+            "the {} rejected the request to {what} {rule}: {refusal}{}",
+            tools.side(),
+            remedy(&tools, refusal)
+        ))
+    }
+
+    async fn wait(self, rules: &BTreeSet<AclRule>, expected: Expected) -> Result<(), AclError> {
+        if rules.is_empty() {
+            return Ok(());
+        }
+
         let mut waits = Vec::new();
         for broker in self.cluster.leaders().brokers.keys() {
-            waits.push(self.wait_at(*broker, &rules, expected));
+            waits.push(self.wait_at(*broker, rules, expected));
         }
         try_join_all(waits).await.map(drop)
     }
