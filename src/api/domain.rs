@@ -127,10 +127,11 @@ pub mod quotas {
 
 pub mod read_only {
     pub use truemirror_domain::topics::read_only::{
-        AclAction, LIFTING, ReadOnlyChanges, ReadOnlyPolicy, acl_action, acl_action as wish,
-        denied_of_cluster, is_probe, probe, probe_group, rule, topic_of,
+        AclAction, LIFTING, ReadOnlyPolicy, acl_action, acl_action as wish, denied_of_cluster,
+        is_probe, probe, probe_group, rule, topic_of,
     };
 
+    pub use crate::legacy::read_only::ReadOnlyChanges;
     pub use crate::legacy::renamed::Wish;
 }
 

@@ -32,7 +32,7 @@ pub mod quotas {
 }
 
 pub mod read_only {
-    pub use truemirror_sync::access::read_only::{ReadOnly, run};
+    pub use truemirror_sync::access::fences::{StandbyFences as ReadOnly, run};
 }
 
 pub mod topics {

@@ -38,9 +38,8 @@ use truemirror_mirror::status::cluster_status;
 use truemirror_readiness::Inspector;
 use truemirror_removal::Settings;
 use truemirror_server::ConfiguredMirror;
-use truemirror_sync::access::read_fence;
-use truemirror_sync::access::read_only::{self, ReadOnly};
-use truemirror_sync::access::{acls, quotas, standby_fence};
+use truemirror_sync::access::fences::{self, StandbyFences};
+use truemirror_sync::access::{acls, quotas};
 use truemirror_sync::configs::{ConfigSync, bulk_fill};
 use truemirror_sync::finishing;
 use truemirror_sync::groups::{self, LastRound, SwitchRounds};
@@ -123,7 +122,7 @@ impl MirrorBuilder<'_> {
         );
 
         let (last_round, last_round_requests) = LastRound::channel();
-        let read_only = Arc::new(ReadOnly::new(context.clone(), mirror.read_only));
+        let fences = Arc::new(self.fences(&context));
         let mut jobs = vec![groups::run(
             context.clone(),
             upstream.clone(),
@@ -131,9 +130,9 @@ impl MirrorBuilder<'_> {
             last_round_requests,
             switch_requests,
         )];
-        jobs.extend(self.other_jobs(&view, Arc::clone(&read_only)));
+        jobs.extend(self.other_jobs(&view, Arc::clone(&fences)));
 
-        let options = self.topics_options(last_round, read_only, takeover.clone());
+        let options = self.topics_options(last_round, fences, takeover.clone());
         let on_unselected = mirror.topics.on_unselected;
         let preparing = topics::run(
             context.clone(),
@@ -355,7 +354,7 @@ impl MirrorBuilder<'_> {
     fn other_jobs(
         &self,
         view: &MirrorView,
-        read_only: Arc<ReadOnly>,
+        fences: Arc<StandbyFences>,
     ) -> Vec<BoxFuture<'static, ()>> {
         let mirror = self.mirror;
         let ConfigSync {
@@ -372,23 +371,13 @@ impl MirrorBuilder<'_> {
             ));
         }
 
-        let pairing = context.states.pairing(&mirror.name);
-        let is_pair = pairing.is_some();
-        let is_fenced = mirror.policy.fence_standby;
-        if is_pair || is_fenced {
-            jobs.push(standby_fence::run(
-                context.clone(),
-                pairing,
-                Arc::clone(&read_only),
-                is_fenced,
-            ));
-        }
-        if is_pair {
+        if let Some(pairing) = context.states.pairing(&mirror.name) {
             let filter = mirror.topics.filter.clone();
             jobs.push(selection_note::run(context.clone(), filter));
+            if mirror.policy.shared_address {
+                jobs.push(producer_ids::run(context.clone(), pairing));
+            }
         }
-
-        jobs.extend(self.shared_address_jobs(context, Arc::clone(&read_only)));
 
         let owners = view.owners.clone();
         let observe = move || {
@@ -404,9 +393,9 @@ impl MirrorBuilder<'_> {
             view.switcher.clone().watch_final_configs(),
             epochs::run(context.clone()),
             finishing::run(context.clone()),
-            // With `read_only = "detect"`, no ACLs deny writes to the mirrored topics. The job runs
-            // anyway, to remove the ACLs that an earlier configuration has created.
-            read_only::run(read_only),
+            // The job runs even if no setting asks for a fence, to remove the ACLs that an earlier
+            // configuration has created.
+            fences::run(fences),
             view.write_fence.clone().run(),
             source_watch::run(
                 context.clone(),
@@ -441,28 +430,23 @@ impl MirrorBuilder<'_> {
         jobs
     }
 
-    fn shared_address_jobs(
-        &self,
-        context: &MirrorContext,
-        read_only: Arc<ReadOnly>,
-    ) -> Vec<BoxFuture<'static, ()>> {
+    fn fences(&self, context: &MirrorContext) -> StandbyFences {
         let policy = &self.mirror.policy;
-        let pairing = context.states.pairing(&self.mirror.name);
-        let pairing = pairing.filter(|_| policy.shared_address);
-
-        let fence_settings = pairing.is_some().then(|| read_fence::Settings {
+        let is_pair = context.states.pairing(&self.mirror.name).is_some();
+        let settings = fences::Settings {
+            read_only: self.mirror.read_only,
+            denies_producers: policy.fence_standby,
+            denies_consumers: is_pair && policy.shared_address,
             standby_readers: policy.standby_readers.clone(),
             group: self.config.group.id.as_str().into(),
-        });
-        let mut jobs = vec![read_fence::run(context.clone(), read_only, fence_settings)];
-        jobs.extend(pairing.map(|pairing| producer_ids::run(context.clone(), pairing)));
-        jobs
+        };
+        StandbyFences::with_settings(context.clone(), settings)
     }
 
     fn topics_options(
         &self,
         last_round: LastRound,
-        read_only: Arc<ReadOnly>,
+        fences: Arc<StandbyFences>,
         takeover: Option<Takeover>,
     ) -> TopicsOptions {
         let mirror = self.mirror;
@@ -479,7 +463,7 @@ impl MirrorBuilder<'_> {
             fingerprint: mirror.fingerprint(),
             compared: self.clusters_differ.clone(),
             last_round: mirror.groups.sync.then_some(last_round),
-            read_only,
+            fences,
             takeover,
         }
     }

@@ -41,7 +41,7 @@ use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchVa
 use truemirror_domain::state_topic::unmirrored::{KeptCopy, Unmirrored};
 use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
 use truemirror_domain::topics::desired::{ConfigChange, Values};
-use truemirror_domain::topics::read_fence::ReadFences;
+use truemirror_domain::topics::fence::{FenceKind, Listing};
 use truemirror_domain::topics::restoration::RecordedConfigs;
 use truemirror_domain::topics::wipe::WipeChange;
 use truemirror_domain::types::TopicId;
@@ -658,36 +658,28 @@ decisions! {
         draft.change_fences(mirror, changes)
     }
 
-    /// Returns the recorded *read fences*: for each topic, the principals that are denied Read on
-    /// the standby. See `Draft::read_fences`.
+    /// Returns the deny ACLs that a fence of the standby lists for these topics.
     #[doc(hidden)]
-    fn read_fences_here(draft, mirror: &Arc<str>) -> ReadFences {
-        draft.read_fences(mirror)
+    fn fence_listing(draft, mirror: &Arc<str>, kind: FenceKind, topics: Vec<Arc<str>>) -> Listing {
+        draft.fence_listing(mirror, kind, &topics)
     }
 
-    /// Records read fences before their ACLs are created, and returns those that were recorded. See
-    /// `Draft::set_read_fence`.
+    /// Lists deny ACLs before they are created. See `Draft::list_denials`.
     #[doc(hidden)]
-    fn set_read_fences(
+    fn list_denials(
         draft,
         mirror: &Arc<str>,
-        fences: Vec<(Arc<str>, Standby, Vec<Arc<str>>)>
-    ) -> ReadFences {
-        let mut recorded = ReadFences::new();
-        for (topic, standby, principals) in fences {
-            if draft.set_read_fence(mirror, &topic, standby, principals.clone()) {
-                recorded.insert(topic, principals);
-            }
-        }
-        recorded
+        kind: FenceKind,
+        rules: BTreeSet<AclRule>,
+        standbys: BTreeMap<Arc<str>, Standby>
+    ) -> BTreeSet<AclRule> {
+        draft.list_denials(mirror, kind, rules, &standbys)
     }
 
-    /// Removes the read fence notes of topics whose ACLs are removed.
+    /// Reverses `list_denials`.
     #[doc(hidden)]
-    fn forget_read_fences(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
-        for topic in topics {
-            draft.remove_note(NoteKind::ReadFence.of(mirror, &topic));
-        }
+    fn delist_denials(draft, mirror: &Arc<str>, kind: FenceKind, rules: BTreeSet<AclRule>) -> () {
+        draft.delist_denials(mirror, kind, rules)
     }
 
     /// Like `remember_topic`, but rejects config overrides that arrive too late, when the reverse

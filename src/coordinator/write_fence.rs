@@ -33,6 +33,19 @@ impl ReadModel {
         self.note_values(NoteKind::ReadFence, mirror, Note::read_fence)
     }
 
+    /// The ACLs of the write fence and the read fence at the mirror's destination, except those that
+    /// the mirror also syncs.
+    #[doc(hidden)]
+    pub fn own_named_denials(&self, mirror: &Arc<str>) -> BTreeSet<AclRule> {
+        let mut rules = BTreeSet::from_iter(read_denials(&self.read_fences(mirror)));
+        let denied =
+            self.pick_all_topics(mirror, |record| Some(record.write_fences.denied.clone()));
+        for (topic, principals) in denied {
+            rules.extend(principals.iter().map(|principal| denial(&topic, principal)));
+        }
+        &rules - &self.copied_acls(mirror)
+    }
+
     /// The ACLs at a source that belong to write fences and read fences.
     /// `self` is the destination's state topic, and `there` is the source's.
     #[doc(hidden)]

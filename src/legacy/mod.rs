@@ -9,6 +9,7 @@ pub(crate) mod config;
 pub(crate) mod http;
 pub(crate) mod listener;
 pub(crate) mod logs;
+pub(crate) mod read_only;
 pub(crate) mod reasons;
 pub(crate) mod renamed;
 pub(crate) mod restore;

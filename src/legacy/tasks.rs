@@ -22,7 +22,7 @@ use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::membership::GroupHandle;
 use truemirror_metrics::Metrics;
 use truemirror_mirror::observer::ObserverRequests;
-use truemirror_sync::access::read_only::ReadOnly;
+use truemirror_sync::access::fences::StandbyFences;
 use truemirror_sync::groups::{self, LastRound, SwitchRounds};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::topics::{self, TopicsError};
@@ -143,7 +143,7 @@ pub struct TopicsOptions {
     /// Absent if groups are not synced.
     pub last_round: Option<LastRound>,
     /// Removes the ACL that denies writes to a stopped topic.
-    pub read_only: Arc<ReadOnly>,
+    pub read_only: Arc<StandbyFences>,
     /// Truncates logs. Absent without `[destination.takeover]`.
     pub takeover: Option<Takeover>,
 }
@@ -169,7 +169,7 @@ pub async fn run_topics(
         fingerprint: options.fingerprint,
         compared: options.compared,
         last_round: options.last_round,
-        read_only: options.read_only,
+        fences: options.read_only,
         takeover: options.takeover.map(|takeover| takeover.0),
     };
 

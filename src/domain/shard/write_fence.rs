@@ -32,13 +32,11 @@ pub enum FenceChange {
     /// ACLs deny exactly these principals at the destination. The [`Standby`] proves that no client
     /// is meant to write there.
     Deny(Standby, Vec<Arc<str>>),
-    /// Somebody has removed the ACLs of these principals at the destination.
+    /// The ACLs of these principals at the destination are gone, or are no longer the mirror's.
     Removed(Vec<Arc<str>>),
     /// The fence's ACL for all users has been removed at the destination, so only those for
     /// individual principals remain.
     Replaced,
-    /// The ACLs that replaced the fence have been removed.
-    Lifted,
 }
 
 impl FenceChange {
@@ -76,7 +74,6 @@ impl FenceChange {
                 .write_fences
                 .denied
                 .retain(|principal| !gone.contains(principal)),
-            Self::Lifted => topic.write_fences.denied.clear(),
         }
 
         true
@@ -140,7 +137,7 @@ mod tests {
         let stopped = PartitionState::Stopped;
         assert_eq!(topic.shown(stopped), PartitionState::Stopping);
         assert!(topic.is_to_be_given_back() && topic.is_unfinished());
-        assert!(FenceChange::Lifted.apply(&mut topic));
+        assert!(FenceChange::Removed(vec!["User:a".into()]).apply(&mut topic));
         assert_eq!(topic.shown(stopped), stopped);
         assert!(!topic.is_unfinished());
         assert_eq!(topic.write_fences.taken, Some(7));

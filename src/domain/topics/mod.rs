@@ -8,6 +8,7 @@ pub mod configs;
 pub mod desired;
 pub mod drill;
 pub mod ending;
+pub mod fence;
 pub mod kept_copy;
 pub mod prefix;
 pub mod read_fence;

@@ -2,13 +2,11 @@
 //! mirrored topic. Without it, consumers that connect through a shared address would stay on the
 //! standby after a switch, where mirroring keeps feeding them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::write_fence::{ClusterAcls, allowed, denial, is_denial};
+use super::write_fence::{Applications, ClusterAcls, Identity, denial, is_denial};
 use crate::access::acls::{AclRule, Operation};
-use crate::access::authorizer::EVERYBODY;
-use crate::access::own_principals::state_topic_users;
 
 /// The truemirror versions that do not know read fences. They would sync the deny ACLs to the
 /// active cluster like any other ACL, and would not remove them in a failover.
@@ -43,12 +41,10 @@ pub fn may_be_fence(rule: &AclRule) -> bool {
     is_denial(rule) || *rule == read_denial(&rule.resource_name, &rule.principal)
 }
 
-/// The principals that a read fence must leave alone.
+/// The principals that the fences must leave alone. All but `identity` concern only the read fence.
 #[derive(Clone, Copy)]
 pub struct Exemptions<'e> {
-    pub state_topic: &'e str,
-    /// truemirror's principal on the standby, unless only the brokers know it.
-    pub own_principal: Option<&'e str>,
+    pub identity: Identity<'e>,
     /// truemirror's principal on the active cluster. The truemirror processes that run alongside
     /// the active cluster are likely to use the same one when they read from the standby.
     pub other_principal: Option<&'e str>,
@@ -57,40 +53,18 @@ pub struct Exemptions<'e> {
 }
 
 /// The applications that a cluster's ACLs allow to read a topic.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Readers {
-    /// The principals to deny.
-    pub named: BTreeSet<Arc<str>>,
-    /// Other applications can read too, but no deny ACL could distinguish them from truemirror.
-    pub has_unnamed: bool,
-}
+pub fn consumers(acls: &ClusterAcls, topic: &Arc<str>, exemptions: Exemptions<'_>) -> Applications {
+    // Another truemirror deployment that mirrors from this cluster must not be denied either. It
+    // needs only Read on the cluster's state topic, so that permission identifies it.
+    let mirrors = acls.state_topic_users(exemptions.identity, Operation::Read);
 
-impl Readers {
-    pub fn of(acls: &ClusterAcls, topic: &Arc<str>, exemptions: Exemptions<'_>) -> Self {
-        let state_topic = exemptions.state_topic;
-        let Some(writers) = acls.writers(topic, state_topic, exemptions.own_principal) else {
-            return Self {
-                named: BTreeSet::new(),
-                has_unnamed: true,
-            };
-        };
-
-        // Another truemirror deployment that mirrors from this cluster must not be denied either.
-        // It needs only Read on the cluster's state topic, so that permission identifies it.
-        let mirrors = state_topic_users(acls.on_topic(state_topic), state_topic, Operation::Read);
-        let is_truemirror = |principal: &Arc<str>| {
-            writers.own.contains(principal)
-                || mirrors.contains(&**principal)
-                || exemptions.other_principal == Some(principal)
-        };
-
-        let mut named = allowed(&acls.on_topic(topic), &[Operation::Read]);
-        let has_unnamed = named.remove(EVERYBODY);
-        named.retain(|principal| {
-            !is_truemirror(principal) && !(exemptions.is_standby_reader)(principal)
-        });
-        Self { named, has_unnamed }
-    }
+    let mut readers = acls.applications(topic, Operation::Read, exemptions.identity);
+    readers.named.retain(|principal| {
+        !mirrors.contains(principal)
+            && exemptions.other_principal != Some(principal)
+            && !(exemptions.is_standby_reader)(principal)
+    });
+    readers
 }
 
 #[cfg(test)]
@@ -100,14 +74,17 @@ mod tests {
 
     fn readers(rules: &str, own_principal: Option<&str>) -> (Vec<String>, bool) {
         let exemptions = Exemptions {
-            state_topic: "states",
-            own_principal,
+            identity: Identity {
+                state_topic: "states",
+                principal: own_principal,
+                is_superuser: false,
+            },
             other_principal: Some("User:remote"),
             is_standby_reader: &|principal| principal == "User:backup",
         };
         let acls = ClusterAcls::new(example_rules(rules).into_iter().collect());
 
-        let readers = Readers::of(&acls, &"orders".into(), exemptions);
+        let readers = consumers(&acls, &"orders".into(), exemptions);
         let names = readers.named.iter().map(ToString::to_string);
         (names.collect(), readers.has_unnamed)
     }

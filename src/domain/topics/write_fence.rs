@@ -14,6 +14,7 @@ use std::sync::Arc;
 use super::read_only::rule;
 use crate::access::acls::{AclRule, Operation, ResourceType};
 use crate::access::authorizer::{Acls, CLUSTER_NAME, EVERYBODY, allows};
+use crate::access::own_principals::state_topic_users;
 use crate::names::abridged;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::TopicValue;
@@ -72,16 +73,28 @@ impl FenceState {
     }
 }
 
-/// The principals that a cluster's ACLs allow to write to a topic.
+/// What identifies truemirror on a cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Identity<'i> {
+    pub state_topic: &'i str,
+    /// The principal of this process, as far as the configuration tells. Brokers can map it to
+    /// another name.
+    pub principal: Option<&'i str>,
+    /// True if this process is known to be a superuser, and so needs no ACL.
+    pub is_superuser: bool,
+}
+
+/// The principals other than truemirror that a cluster's ACLs allow an operation on a topic.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Writers {
-    /// The principals of truemirror, which no fence may deny.
-    pub own: Vec<Arc<str>>,
-    /// The other named principals. Leaves out a principal that an administrator has denied already.
-    pub named: Vec<Arc<str>>,
-    /// An ACL allows all users to write. The writers then have no known names, so no deny ACL can
-    /// keep them out and still let truemirror in.
-    pub has_wildcard: bool,
+pub struct Applications {
+    /// The principals to deny.
+    pub named: BTreeSet<Arc<str>>,
+    /// Principals with all of truemirror's permissions, on a cluster where no ACL identifies
+    /// truemirror. Unless it is a superuser it is one of them, so none may be denied.
+    pub lookalikes: BTreeSet<Arc<str>>,
+    /// Other applications have access too, but no deny ACL could keep them out and still let
+    /// truemirror in: an ACL allows all users, or there are several lookalikes.
+    pub has_unnamed: bool,
 }
 
 /// The ACLs of a cluster, with the queries that fencing needs.
@@ -128,53 +141,88 @@ impl ClusterAcls {
         })
     }
 
-    /// Returns the principals that may write to a topic, split into truemirror's and the others.
-    ///
-    /// `configured` is the principal of this process. Other truemirror processes can have different
-    /// principals, and brokers can map names. So a principal also counts as truemirror's if it may
-    /// both write to the state topic and write control records, and an ACL grants it one of these
-    /// permissions by name. Returns `None` if truemirror may be among the writers, but cannot be
-    /// distinguished from them.
-    pub fn writers(
+    /// The principals that are known to be truemirror's: the configured one, and those that an ACL
+    /// allows to write to the state topic by its name. Broad permissions prove nothing, because
+    /// applications and administrators have them too.
+    pub fn own_principals(&self, identity: Identity<'_>) -> BTreeSet<Arc<str>> {
+        let mut own = self.state_topic_users(identity, Operation::Write);
+        own.extend(identity.principal.map(Arc::from));
+        own
+    }
+
+    pub(super) fn state_topic_users(
+        &self,
+        identity: Identity<'_>,
+        operation: Operation,
+    ) -> BTreeSet<Arc<str>> {
+        let rules = self.on_topic(identity.state_topic);
+        let users = state_topic_users(rules, identity.state_topic, operation);
+        users.into_iter().map(Arc::from).collect()
+    }
+
+    /// Returns the applications that may perform `operation` on a topic.
+    pub fn applications(
         &self,
         topic: &Arc<str>,
-        state_topic: &str,
-        configured: Option<&str>,
-    ) -> Option<Writers> {
+        operation: Operation,
+        identity: Identity<'_>,
+    ) -> Applications {
         let on_topic = self.on_topic(topic);
-        let mut writers = allowed(&on_topic, &[Operation::Write]);
-        let has_wildcard = writers.remove(EVERYBODY);
-        let is_named = configured.is_some_and(|principal| writers.remove(principal));
+        let mut named = &allowed(&on_topic, &[operation]) - &self.own_principals(identity);
+        let has_wildcard = named.remove(EVERYBODY);
 
-        let on_cluster = self.0.on(ResourceType::Cluster, CLUSTER_NAME);
-        let marker_operations = [Operation::Alter, Operation::ClusterAction];
-        let own_permissions = [
-            Holders::of(&self.on_topic(state_topic), &[Operation::Write], is_named),
-            Holders::of(&on_cluster, &marker_operations, is_named),
-        ];
-        let is_own = |principal: &Arc<str>| {
-            let has_by_name = |right: &Holders| right.named.contains(principal);
-            own_permissions.iter().any(has_by_name)
-                && own_permissions
-                    .iter()
-                    .all(|right| right.is_everybody || has_by_name(right))
+        let lookalikes = self.lookalikes(&named, &on_topic, identity);
+        let is_denied = |principal: &&Arc<str>| {
+            let rule = AclRule {
+                operation,
+                ..denial(topic, principal)
+            };
+            on_topic.contains(&&rule)
         };
-        let (mut own, mut others): (Vec<_>, Vec<_>) = writers.into_iter().partition(is_own);
-        // Leave out the principals that are already denied. Their ACLs are then not recorded as
-        // ours, and truemirror does not remove them when it stops mirroring the topic.
-        others.retain(|principal| !on_topic.contains(&&denial(topic, principal)));
+        let undenied = lookalikes.iter().filter(|one| !is_denied(one)).count();
 
-        let is_recognised = is_named || !own.is_empty();
-        let may_be_anybody = own_permissions.iter().all(|right| right.is_everybody);
-        if !is_recognised && may_be_anybody && !others.is_empty() {
-            return None;
+        Applications {
+            named: &named - &lookalikes,
+            lookalikes,
+            has_unnamed: has_wildcard || undenied > 1,
         }
-        own.extend(configured.map(Arc::from));
-        Some(Writers {
-            own,
-            named: others,
-            has_wildcard,
-        })
+    }
+
+    /// Those of `principals` that could be this process under a name that the brokers have mapped.
+    fn lookalikes(
+        &self,
+        principals: &BTreeSet<Arc<str>>,
+        on_topic: &[&AclRule],
+        identity: Identity<'_>,
+    ) -> BTreeSet<Arc<str>> {
+        let writers = allowed(on_topic, &[Operation::Write]);
+        let is_identified = identity.is_superuser
+            || identity.principal.is_some_and(|own| writers.contains(own))
+            || !self
+                .state_topic_users(identity, Operation::Write)
+                .is_empty();
+        if is_identified {
+            return BTreeSet::new();
+        }
+
+        // truemirror writes to the topic and to the state topic, and it writes control records.
+        let on_state_topic = self.on_topic(identity.state_topic);
+        let on_cluster = self.0.on(ResourceType::Cluster, CLUSTER_NAME);
+        let needs: [(&[&AclRule], &[Operation]); 3] = [
+            (on_topic, &[Operation::Write]),
+            (&on_state_topic, &[Operation::Write]),
+            (&on_cluster, &[Operation::Alter, Operation::ClusterAction]),
+        ];
+
+        let mut lookalikes = principals.clone();
+        for (rules, operations) in needs {
+            // With allow.everyone.if.no.acl.found, a resource without ACLs is open to all.
+            let holders = allowed(rules, operations);
+            if !rules.is_empty() && !holders.contains(EVERYBODY) {
+                lookalikes.retain(|principal| holders.contains(principal));
+            }
+        }
+        lookalikes
     }
 }
 
@@ -208,33 +256,18 @@ impl FenceWeakness {
     }
 }
 
-/// The principals that have a permission which truemirror needs.
-struct Holders {
-    named: BTreeSet<Arc<str>>,
-    is_everybody: bool,
-}
-
-impl Holders {
-    /// `is_own_named` says that truemirror's configured principal is among the topic's writers.
-    fn of(rules: &[&AclRule], operations: &[Operation], is_own_named: bool) -> Self {
-        let named = allowed(rules, operations);
-        // With allow.everyone.if.no.acl.found, a resource without ACLs is open to all.
-        let is_everybody = (rules.is_empty() && !is_own_named) || named.contains(EVERYBODY);
-        Self {
-            named,
-            is_everybody,
-        }
-    }
-}
-
 /// Returns the principals that these ACLs allow one of the operations. Deny ACLs are ignored: the
 /// fence itself is one, and a denial for one host still lets the principal in from other hosts.
-pub(super) fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
+fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
     let fitting = rules
         .iter()
         .filter(|rule| operations.iter().any(|operation| allows(rule, *operation)));
     fitting.map(|rule| Arc::clone(&rule.principal)).collect()
 }
+
+/// What to do if [`Applications::has_unnamed`].
+pub const NAME_PRINCIPALS: &str = "allow access only to named principals, and allow truemirror to \
+                                   write to its state topic with an ACL for exactly that topic";
 
 /// The advice that ends each message about a fence that has been removed or may be removed by
 /// another tool.
@@ -276,47 +309,60 @@ mod tests {
         ClusterAcls::new(text.split(", ").map(acl).collect())
     }
 
+    /// The producers of `t-1`, then the lookalikes, and a `?` if there are unnamed producers.
+    fn producers(rules: &str, principal: &str, is_superuser: bool) -> String {
+        let identity = Identity {
+            state_topic: "state",
+            principal: Some(principal),
+            is_superuser,
+        };
+        let found = acls(rules).applications(&"t-1".into(), Operation::Write, identity);
+
+        let names = |names| Vec::from_iter(names).join(" ").replace("User:", "");
+        let mark = if found.has_unnamed { "?" } else { "" };
+        format!("{}/{}{mark}", names(found.named), names(found.lookalikes))
+    }
+
     #[test]
     fn the_write_fence_denies_all_writers_except_truemirror() {
-        let ours = "tm all t-1, tm write state, tm alter @";
-        for (more, configured, named, has_wildcard) in [
-            ("a read t-1, b write other", "tm", "", false),
-            ("a write t-1, b all t-, c write *", "tm", "abc", false),
+        let ours = "tm all t-1, tm write state, tm alter @, !* write t-1";
+        for (more, configured, expected) in [
+            ("a read t-1, b write other", "User:tm", "/"),
+            ("a write t-1, b all t-, c write *", "User:tm", "a b c/"),
             // The brokers map the name of the certificate.
-            ("a write t-1", "CN=tm", "a", false),
-            ("two write *, two cluster_action @", "tm", "", false),
-            ("a write t-1, !a write t-1, b write t-1", "tm", "b", false),
-            ("* write t-, a write t-1", "tm", "a", true),
+            ("a write t-1", "User:CN=tm", "a/"),
+            ("two write t-1, two write state", "User:tm", "/"),
+            ("* write t-, a write t-1", "User:tm", "a/?"),
+            ("a write t-1, * write state, * alter @", "User:tm", "a/"),
+            ("broad all *, broad all @", "User:tm", "broad/"),
+            ("broad all *, broad all @", "User:CN=tm", "broad/"),
         ] {
-            let configured = format!("User:{configured}");
-            let all = acls(&format!("{ours}, !* write t-1, {more}"));
-            let named = named.chars().map(|name| format!("User:{name}").into());
-            let found = all
-                .writers(&"t-1".into(), "state", Some(&configured))
-                .unwrap();
-            assert_eq!(found.named, Vec::<Arc<str>>::from_iter(named), "{more}");
-            assert_eq!(found.has_wildcard, has_wildcard, "{more}");
-            assert!(found.own.contains(&configured.into()), "{more}");
+            let found = producers(&format!("{ours}, {more}"), configured, false);
+            assert_eq!(found, expected, "{more}");
         }
     }
 
     #[test]
-    fn without_state_topic_acls_truemirror_is_known_only_by_its_configured_name() {
-        let all = acls("tm write t, a write t");
-        let writers = |configured| all.writers(&"t".into(), "state", configured);
-        assert_eq!(
-            writers(Some("User:tm")).unwrap().named,
-            [Arc::<str>::from("User:a")]
-        );
-        assert_eq!(writers(Some("User:CN=tm")), None);
-        assert_eq!(writers(None), None);
-    }
-
-    #[test]
-    fn wildcard_permissions_do_not_identify_a_writer_as_truemirror() {
-        let all = acls("tm write t, a write t, * write state, * alter @");
-        let writers = all.writers(&"t".into(), "state", Some("User:tm"));
-        assert_eq!(writers.unwrap().named, [Arc::<str>::from("User:a")]);
+    fn a_principal_that_could_be_truemirror_is_not_denied() {
+        let one = "tm all *, tm all @, a write t-1";
+        let two = &format!("{one}, b all *, b all @");
+        for (rules, configured, is_superuser, expected) in [
+            (one, "User:CN=tm", false, "a/tm"),
+            (two, "User:CN=tm", false, "a/b tm?"),
+            (
+                &format!("{two}, !b write t-1"),
+                "User:CN=tm",
+                false,
+                "a/b tm",
+            ),
+            (two, "User:tm", false, "a b/"),
+            (two, "User:root", true, "a b tm/"),
+            ("tm write t-1, a write t-1", "User:tm", false, "a/"),
+            ("tm write t-1, a write t-1", "User:CN=tm", false, "/a tm?"),
+        ] {
+            let found = producers(rules, configured, is_superuser);
+            assert_eq!(found, expected, "{rules} as {configured}");
+        }
     }
 
     #[test]

@@ -124,7 +124,8 @@ fn warn_of_lockout(
     if let Some(first) = without_acls.first() {
         let found = format!(
             "topics without ACLs on {}: {}. With allow.everyone.if.no.acl.found=true, the ACL that \
-             denies Write also locks out their consumers",
+             denies Write would lock out their consumers, so truemirror creates it only if the \
+             cluster is known to be closed",
             destination.name(),
             some(&without_acls)
         );
@@ -137,7 +138,7 @@ fn warn_of_lockout(
             )
         };
         let remedy = format!(
-            "if that setting is true, grant access to the consumers first:{}",
+            "if that setting is present, grant access to the consumers first:{}",
             tools.grant_text(grant, &Guarded::default())
         );
         report.warn(CHECK, &mirror.name, found, remedy);

@@ -157,8 +157,8 @@ fn new_row(mirror: &str, topic: &Arc<str>, acls: &Acls, tools: &Tools) -> Row {
     let lockout_warning = if on_topic.iter().any(|other| topic_of(other).is_none()) {
         ""
     } else {
-        "the first ACL on the topic: with allow.everyone.if.no.acl.found=true, it also locks out \
-         consumers; "
+        "only if the cluster is known to be closed, because with \
+         allow.everyone.if.no.acl.found=true the first ACL on the topic locks out consumers; "
     };
     let by_hand = tools.allow_writes(topic);
     Row::new(mirror, WHAT, rule.to_string(), Action::Create).remark(format!(

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use truemirror_domain::reasons::Code;
-use truemirror_domain::topics::read_fence::{Exemptions, Readers, knows_read_fence, read_denial};
-use truemirror_domain::topics::write_fence::ClusterAcls;
+use truemirror_domain::topics::read_fence::{Exemptions, consumers, knows_read_fence, read_denial};
+use truemirror_domain::topics::write_fence::{ClusterAcls, Identity, NAME_PRINCIPALS};
 
 use super::topics::TopicSurvey;
 use super::words::in_words;
@@ -35,8 +35,11 @@ pub(crate) fn read_fence_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey)
     let own_principal = facts.destination.tools.own_principal();
     let other_principal = facts.source.tools.own_principal();
     let exemptions = Exemptions {
-        state_topic: &facts.setup.state_topic,
-        own_principal: own_principal.as_deref(),
+        identity: Identity {
+            state_topic: &facts.setup.state_topic,
+            principal: own_principal.as_deref(),
+            is_superuser: false,
+        },
         other_principal: other_principal.as_deref(),
         is_standby_reader: &|principal| policy.standby_readers.matches(principal),
     };
@@ -44,7 +47,7 @@ pub(crate) fn read_fence_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey)
     let mut with_unnamed = Vec::new();
     let mut with_undenied = Vec::new();
     for topic in topics {
-        let readers = Readers::of(&acls, &topic, exemptions);
+        let readers = consumers(&acls, &topic, exemptions);
         let is_denied = |principal| rules.contains(&read_denial(&topic, principal));
         if readers.has_unnamed {
             with_unnamed.push(topic);
@@ -56,8 +59,7 @@ pub(crate) fn read_fence_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey)
     let mut findings = Vec::new();
     if !with_unnamed.is_empty() {
         let cause = "the ACLs do not distinguish the consumers from truemirror";
-        let remedy = "allow Read only to named principals";
-        findings.push(finding(facts, &with_unnamed, cause, remedy));
+        findings.push(finding(facts, &with_unnamed, cause, NAME_PRINCIPALS));
     }
     if !with_undenied.is_empty() {
         findings.push(missing_denials(facts, &with_undenied));

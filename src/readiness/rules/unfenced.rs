@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::access::acls::Operation;
 use truemirror_domain::access::authorizer::Decision;
 use truemirror_domain::failback::planner::NoStandby;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::topics::write_fence::ClusterAcls;
+use truemirror_domain::topics::write_fence::{ClusterAcls, Identity, NAME_PRINCIPALS, denial};
 
 use super::topics::TopicSurvey;
 use super::words::in_words;
@@ -76,14 +77,21 @@ fn missing_fence_cause(
     }
 
     let own_principal = facts.destination.tools.own_principal();
-    let writers = acls.writers(topic, &facts.setup.state_topic, own_principal.as_deref());
-    let Some(writers) = writers.filter(|writers| !writers.has_wildcard) else {
-        return Some(MissingFenceCause::UnnamedWriters);
+    let identity = Identity {
+        state_topic: &facts.setup.state_topic,
+        principal: own_principal.as_deref(),
+        is_superuser: false,
     };
+    let writers = acls.applications(topic, Operation::Write, identity);
+    if writers.has_unnamed {
+        return Some(MissingFenceCause::UnnamedWriters);
+    }
 
+    let on_topic = acls.on_topic(topic);
+    let is_denied = |principal| on_topic.contains(&&denial(topic, principal));
     let planned = facts.plan.and_then(|plan| plan.topics.get(topic));
     match planned.map(|planned| planned.fence) {
-        _ if writers.named.is_empty() => None,
+        _ if writers.named.iter().all(is_denied) => None,
         Some(Err(NoStandby::NoCommand)) => Some(MissingFenceCause::NoCommand),
         _ => Some(MissingFenceCause::NotApplied),
     }
@@ -94,7 +102,7 @@ fn finding(facts: &MirrorFacts<'_>, gap: MissingFenceCause, topics: &[Arc<str>])
     let (cause, remedy) = match gap {
         MissingFenceCause::UnnamedWriters => (
             "the ACLs do not distinguish the producers from truemirror".to_owned(),
-            "allow Write only to named principals",
+            NAME_PRINCIPALS,
         ),
         MissingFenceCause::NoAcl => (
             "with allow.everyone.if.no.acl.found=true, everyone can write to a topic without ACLs"

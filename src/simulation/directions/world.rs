@@ -519,7 +519,8 @@ impl World {
 
         site.stored.decide(|draft| {
             draft.remember_within_turn(&MIRROR, &TOPIC, record);
-            draft.change_fences(&MIRROR, vec![(Arc::clone(&TOPIC), FenceChange::Lifted)]);
+            let change = FenceChange::Removed(vec!["User:application".into()]);
+            draft.change_fences(&MIRROR, vec![(Arc::clone(&TOPIC), change)]);
         });
         site.is_fenced = false;
         Some(())

@@ -18,6 +18,7 @@ mod deleted_copies;
 mod failed_disk;
 mod failed_reads;
 mod failovers;
+mod fences;
 mod kept_records;
 mod living_cluster;
 mod log_starts;

@@ -149,10 +149,16 @@ impl AclCopy {
             read_acls(&context, Side::Source, "Describe"),
             read_acls(&context, Side::Destination, "Alter")
         );
-        let acls = BySide {
+        let mut acls = BySide {
             source: source?,
             destination: destination?,
         };
+
+        // A fence is removed at the next switch, so it is no copy of an identical source ACL. Once
+        // such an ACL is listed as synced, the fence gives it up.
+        let fences = context.states.model().own_named_denials(&context.mirror);
+        acls.destination.retain(|rule| !fences.contains(rule));
+
         let reading = ScopeReading::with_topics(&context, acls).await;
         let reading = reading.map_err(AclError::Round)?;
 

@@ -3,14 +3,10 @@
 
 pub mod acl_error;
 pub mod acls;
-mod denial_watch;
 pub mod denials;
+pub mod fences;
 pub mod left_fences;
 mod lockout_guard;
 pub mod quotas;
-pub mod read_fence;
-pub mod read_only;
 mod scope;
-pub mod standby_fence;
-mod standbys;
 mod super_user;

@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tracing::debug;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::error_chain::chain;
@@ -39,6 +40,10 @@ use crate::jobs::polls::Polls;
 /// separately.
 const APPLIED_WITHIN: Duration = Duration::from_secs(15);
 
+/// How long to wait before testing again, after finding that our principal is not a superuser.
+/// Brokers read `super.users` only at startup.
+const ORDINARY_FOR: Duration = Duration::from_secs(600);
+
 /// The pauses between checks of whether a broker has applied an ACL change.
 const POLL_PAUSES: Backoff = Backoff {
     first: Duration::from_millis(20),
@@ -52,6 +57,36 @@ pub(crate) enum Principal {
     SuperUser(BTreeSet<BrokerId>),
     /// ACLs apply to it. The text says how that was found out.
     Ordinary(String),
+}
+
+/// Remembers the result of the superuser test.
+#[derive(Debug, Default)]
+pub(super) struct PrincipalCache(Option<(Principal, Instant)>);
+
+impl PrincipalCache {
+    /// Repeats the test if its last result may be outdated.
+    pub(super) async fn get(&mut self, context: &MirrorContext) -> Result<&Principal, AclError> {
+        let metadata = context.destination.leaders();
+        let valid = self
+            .0
+            .take()
+            .filter(|(principal, tested_at)| match principal {
+                // Each broker reads `super.users` from its own file, so a new broker must be tested too.
+                Principal::SuperUser(tested) => {
+                    metadata.brokers.keys().all(|id| tested.contains(id))
+                }
+                Principal::Ordinary(_) => tested_at.elapsed() < ORDINARY_FOR,
+            });
+
+        let result = match valid {
+            Some(result) => result,
+            None => {
+                let test = context.test_principal((context.wall_clock_ms)());
+                (Box::pin(test).await?, Instant::now())
+            }
+        };
+        Ok(&self.0.insert(result).0)
+    }
 }
 
 fn retriable(message: String) -> AclError {

@@ -27,7 +27,7 @@ use truemirror_removal::Settings;
 use truemirror_takeover::Takeover;
 
 use super::step_error::StepError;
-use crate::access::read_only::ReadOnly;
+use crate::access::fences::StandbyFences;
 use crate::groups::LastRound;
 use crate::jobs::source_topics::topic_ids;
 
@@ -44,7 +44,7 @@ pub(super) struct Context {
     pub(super) request_timeout: Duration,
     /// Requests the final sync of consumer offsets when mirroring of a topic stops.
     pub(super) last_round: Option<LastRound>,
-    pub(super) read_only: Arc<ReadOnly>,
+    pub(super) fences: Arc<StandbyFences>,
     /// Lets truemirror briefly join the destination as a broker, if that is configured.
     pub(super) takeover: Option<Takeover>,
     /// The source's state topic.

@@ -7,18 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::info;
-use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::{
     has_ended, is_gone, is_kept_copy_gone, waits_for_deleted_copy,
 };
+use truemirror_domain::topics::fence::FenceKind;
 use truemirror_domain::topics::read_only::rule;
 use truemirror_kafka::cluster::{Metadata, Topics};
 
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
-use super::hand_over::{lift_read_fences, rules_of};
 use crate::access::denials::Denials;
 use crate::topics::step_error::StepError;
 
@@ -155,7 +154,7 @@ async fn end(context: &Context, mut records: Records, has_source: bool) -> Resul
 
     // A state record that has changed meanwhile may be about a new topic of the same name, so it is
     // kept.
-    let _lock = context.read_only.exclusive_lock().await;
+    let _lock = context.fences.exclusive_lock().await;
     let (_, current) = context.states.records_here(&context.mirror).await?;
     records.retain(|name, record| current.get(name) == Some(record));
     remove_denials(context, &records).await?;
@@ -181,31 +180,18 @@ async fn end(context: &Context, mut records: Records, has_source: bool) -> Resul
 /// Removes the deny ACLs that the mirror created for these topics. Kafka keeps the ACLs of a
 /// deleted topic, and they would deny access to the next topic of the same name.
 async fn remove_denials(context: &Context, records: &Records) -> Result<(), StepError> {
-    lift_read_fences(context, records.keys().collect()).await?;
-
-    let mut rules: BySide<Vec<_>> = BySide::default();
-    for (name, record) in records {
-        if record.write_fences.at_source.is_some() {
-            rules.source.push(rule(name));
-        }
-        rules.destination.extend(rules_of(name, record));
-        if record.write_denied {
-            rules.destination.push(rule(name));
-        }
+    let topics = Vec::from_iter(records.keys().cloned());
+    for kind in FenceKind::ALL {
+        context.fences.remove_acls(kind, &topics).await?;
     }
 
-    let clusters = BySide {
-        source: &context.source,
-        destination: &context.destination,
+    let switched = records
+        .iter()
+        .filter(|(_, record)| record.write_fences.at_source.is_some());
+    let rules: Vec<_> = switched.map(|(name, _)| rule(name)).collect();
+    let at_source = Denials {
+        cluster: &context.source,
+        timeout: context.request_timeout,
     };
-    for side in Side::BOTH {
-        if !rules[side].is_empty() {
-            let denials = Denials {
-                cluster: clusters[side],
-                timeout: context.request_timeout,
-            };
-            denials.remove(&rules[side]).await?;
-        }
-    }
-    Ok(())
+    Ok(at_source.remove(&rules).await?)
 }

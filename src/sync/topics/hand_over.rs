@@ -7,24 +7,25 @@
 //! Otherwise it replaces the ACL with deny ACLs for the named producers. These take effect first,
 //! so the topic is never unprotected. They are removed when mirroring of the topic stops.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::{info, warn};
 use truemirror_coordinator::Earlier;
-use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::acls::{AclRule, Operation};
 use truemirror_domain::access::authorizer::EVERYBODY;
 use truemirror_domain::shard::FenceChange;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::read_only::topic_of;
-use truemirror_domain::topics::write_fence::{ClusterAcls, denial, is_taking_over, may_take_over};
+use truemirror_domain::topics::write_fence::{
+    ClusterAcls, Identity, NAME_PRINCIPALS, denial, is_taking_over, may_take_over,
+};
 
 use super::context::Context;
 use super::step_error::StepError;
 use crate::access::acl_error::AclError;
 use crate::access::denials::Denials;
-use crate::access::read_fence;
 use crate::jobs::polls::{PAUSES, Polls};
 
 /// How long other processes wait for the process that coordinates the mirror to take over a fence.
@@ -66,7 +67,7 @@ pub(super) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(),
     let begun = states.begin_topic(Arc::clone(mirror), Arc::clone(topic));
     begun.await?;
 
-    let _lock = context.read_only.exclusive_lock().await;
+    let _lock = context.fences.exclusive_lock().await;
     let mut new = Vec::new();
     let mut unfinished = Records::new();
     let mut is_stopped = false;
@@ -120,6 +121,15 @@ async fn record_as_ours(
     };
 
     let configured = context.destination.tools().own_principal();
+    let identity = Identity {
+        state_topic: &context.state_topic,
+        principal: configured.as_deref(),
+        is_superuser: adopts,
+    };
+    let states = &context.states;
+    let mirror = &context.mirror;
+    let acls = acls.with(states.copied_acls_here(Arc::clone(mirror)).await?);
+
     let mut changes = Vec::new();
     let mut unprotected = Vec::new();
     for (topic, id) in fences {
@@ -129,24 +139,27 @@ async fn record_as_ours(
         } else if adopts {
             FenceChange::Adopt(id)
         } else {
-            let writers = acls.writers(&topic, &context.state_topic, configured.as_deref());
-            let Some(mut writers) = writers else {
+            let writers = acls.applications(&topic, Operation::Write, identity);
+            if writers.named.is_empty() && writers.lookalikes.len() > 1 {
                 if topic == *requested {
                     return Err(unknown_principal(context, &topic));
                 }
                 continue;
-            };
-            if writers.has_wildcard {
+            }
+            if writers.has_unnamed {
                 unprotected.push(Arc::clone(&topic));
             }
-            writers.named.push(EVERYBODY.into());
-            FenceChange::Replace(id, writers.named)
+
+            // A denial that exists or is synced is not ours, and must outlast the fence.
+            let on_topic = acls.on_topic(&topic);
+            let mut principals = Vec::from_iter(writers.named);
+            principals.retain(|principal| !on_topic.contains(&&denial(&topic, principal)));
+            principals.push(EVERYBODY.into());
+            FenceChange::Replace(id, principals)
         };
         changes.push((topic, change));
     }
 
-    let states = &context.states;
-    let mirror = &context.mirror;
     let records = states.record_fences(mirror, changes).await?;
 
     if adopts {
@@ -159,9 +172,9 @@ async fn record_as_ours(
     if !unprotected.is_empty() {
         warn!(
             %mirror, topics = ?unprotected,
-            "truemirror is removing the write fence to mirror into these topics, and an ACL allows \
-             User:* to write to them. If a forgotten producer writes there, its partition becomes \
-             FAILED. Allow Write only to named principals, or make truemirror a superuser"
+            "truemirror is removing the write fence to mirror into these topics, and the ACLs do \
+             not distinguish all producers from it. If a forgotten producer writes there, its \
+             partition becomes FAILED. Make truemirror a superuser, or {NAME_PRINCIPALS}"
         );
     }
     Ok(records)
@@ -181,7 +194,7 @@ fn unknown_principal(context: &Context, topic: &str) -> StepError {
 }
 
 /// Returns the deny ACLs that a topic's state record lists.
-pub(super) fn rules_of(topic: &Arc<str>, record: &TopicValue) -> Vec<AclRule> {
+fn rules_of(topic: &Arc<str>, record: &TopicValue) -> Vec<AclRule> {
     let denied = record.write_fences.denied.iter();
     denied.map(|principal| denial(topic, principal)).collect()
 }
@@ -230,59 +243,6 @@ pub(super) async fn wait_for_take_over(
                     .into(),
             ));
         }
-    }
-    Ok(())
-}
-
-/// Removes the *read fences*, ACLs that deny Read on a standby topic, from topics that are no
-/// longer mirrored or no longer exist.
-pub(super) async fn lift_read_fences(
-    context: &Context,
-    topics: BTreeSet<&Arc<str>>,
-) -> Result<(), StepError> {
-    let Context {
-        states,
-        mirror,
-        read_only,
-        ..
-    } = context;
-    let is_selected = |topic: &Arc<str>| topics.contains(topic);
-    Ok(read_fence::lift(states, mirror, denials(context), read_only, &is_selected).await?)
-}
-
-/// Removes the ACLs that replaced the fences of these topics, whose mirroring has stopped. Then
-/// removes them from the state records.
-pub(super) async fn lift(
-    context: &Context,
-    topics: &[(Arc<str>, TopicValue)],
-) -> Result<(), StepError> {
-    let mut rules = Vec::new();
-    let mut changes = Vec::new();
-    for (topic, record) in topics {
-        let own = rules_of(topic, record);
-        if !own.is_empty() {
-            changes.push((Arc::clone(topic), FenceChange::Lifted));
-        }
-        rules.extend(own);
-    }
-
-    if rules.is_empty() {
-        return Ok(());
-    }
-
-    // The topics' state records list these ACLs, so truemirror owns them and may remove them.
-    let _lock = context.read_only.shared_lock().await;
-    denials(context).remove(&rules).await?;
-    let states = &context.states;
-    let mirror = &context.mirror;
-
-    let lifted: Vec<_> = changes.iter().map(|(topic, _)| Arc::clone(topic)).collect();
-    states.record_fences(mirror, changes).await?;
-    for topic in lifted {
-        info!(
-            %mirror, %topic,
-            "clients can write again: truemirror removed the ACLs of the write fence"
-        );
     }
     Ok(())
 }

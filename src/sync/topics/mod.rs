@@ -107,7 +107,7 @@ use self::topic::{FollowUp, Topic, TopicEvent};
 use self::turns::{TurnDecision, Turns};
 use self::unmirrored::{SourceTopics, UnmirroredTopics};
 use self::waiting_repairs::WaitingRepairs;
-use crate::access::read_only::ReadOnly;
+use crate::access::fences::StandbyFences;
 use crate::groups::LastRound;
 use crate::jobs::context::MirrorContext;
 
@@ -151,8 +151,8 @@ pub struct TopicsOptions {
     /// Syncs committed offsets a last time before other clients may write to a stopped topic.
     /// Absent if groups are not synced.
     pub last_round: Option<LastRound>,
-    /// Removes the ACL that denies writes to a stopped topic.
-    pub read_only: Arc<ReadOnly>,
+    /// Removes the ACLs that deny access to a stopped topic.
+    pub fences: Arc<StandbyFences>,
     /// Truncates logs. `None` without `[destination.takeover]`.
     pub takeover: Option<Takeover>,
 }
@@ -261,7 +261,7 @@ impl TopicReconciler {
             request_timeout: mirror.request_timeout,
             wall_clock_ms: mirror.wall_clock_ms,
             last_round: options.last_round,
-            read_only: options.read_only,
+            fences: options.fences,
             takeover: options.takeover,
             upstream,
             pairing: mirror.states.pairing(&mirror.mirror),

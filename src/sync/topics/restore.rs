@@ -12,13 +12,13 @@ use tracing::{info, warn};
 use truemirror_domain::shard::EpochChange;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::fence::FenceKind;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::effective;
 use truemirror_kafka::cluster::{Lane, Topics};
 
 use super::context::Context;
 use super::describe::at_destination;
-use super::hand_over;
 use super::role_changes::await_log_starts;
 use super::size_limit::raise_retention_bytes;
 use super::step_error::{StepError, refused_configs};
@@ -105,7 +105,8 @@ async fn hand_to_clients(
 
     // Remove the ACLs that deny Read first. A topic counts as ready for clients as soon as its
     // state record shows neither config overrides nor an ACL that denies Write.
-    hand_over::lift_read_fences(context, due.iter().map(|(topic, _)| topic).collect()).await?;
+    let topics: Vec<_> = due.iter().map(|(topic, _)| Arc::clone(topic)).collect();
+    context.fences.lift(FenceKind::Read, &topics).await?;
 
     let mut writes = Vec::new();
     for (topic, record) in &mut due {
@@ -122,12 +123,8 @@ async fn hand_to_clients(
 
     // The ACLs that deny Write are removed even if the configs could not be restored. That error
     // must not keep clients from writing.
-    Box::pin(hand_over::lift(context, &due)).await?;
-    due.retain(|(_, record)| record.write_denied);
-    let denied: Vec<_> = due.into_iter().map(|(topic, _)| topic).collect();
-    if !denied.is_empty() {
-        context.read_only.lift(&denied).await?;
-    }
+    context.fences.lift(FenceKind::Write, &topics).await?;
+    context.fences.lift(FenceKind::ReadOnly, &topics).await?;
     outcome
 }
 

@@ -61,7 +61,7 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
         compared: CancellationToken::new(),
         last_round: None,
         takeover: None,
-        read_only: Arc::new(ReadOnly::new(context.clone(), ReadOnlyPolicy::Detect)),
+        fences: Arc::new(StandbyFences::new(context.clone(), ReadOnlyPolicy::Detect)),
     };
     (
         TopicReconciler::new(

@@ -28,7 +28,7 @@ use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions};
 use truemirror_kafka::membership::{GroupMember, GroupOptions, Identity};
 use truemirror_metrics::Metrics;
-use truemirror_sync::access::read_only::ReadOnly;
+use truemirror_sync::access::fences::StandbyFences;
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::jobs::Jobs;
 use truemirror_sync::jobs::context::MirrorContext;
@@ -167,7 +167,7 @@ impl Topics {
         let mut coordinating = JoinSet::new();
         let stop_member = stop.clone();
         coordinating.spawn(async move { member.run(&stop_member).await.unwrap() });
-        let read_only = ReadOnly::new(context.clone(), ReadOnlyPolicy::Detect);
+        let fences = StandbyFences::new(context.clone(), ReadOnlyPolicy::Detect);
         let options = TopicsOptions {
             fingerprint: 1,
             filter: TopicFilter {
@@ -184,7 +184,7 @@ impl Topics {
             state_topic: "__mirror_state".into(),
             last_round: None,
             takeover: None,
-            read_only: Arc::new(read_only),
+            fences: Arc::new(fences),
             compared: CancellationToken::new(),
         };
         coordinating.spawn(coordinators.run(stop.clone()));

@@ -476,3 +476,28 @@ async fn configs_of_a_stopped_topic_are_restored_without_a_source_or_an_authoriz
     let said = daemon.log_lines_with(&["WARN", "no authorizer any more", &topic]);
     assert_eq!(said.len(), 1, "{:#?}", daemon.log());
 }
+
+mod long {
+    use super::*;
+    use crate::support::kafka::ClusterOptions;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_deny_acl_is_never_the_first_acl_of_a_topic_on_an_open_cluster() {
+        let (source, _) = shared_pair().await;
+        let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        let options = ClusterOptions::new("open-read-only")
+            .with("authorizer.class.name", authorizer)
+            .with("super.users", "User:ANONYMOUS")
+            .with("allow.everyone.if.no.acl.found", "true");
+        let destination = KafkaCluster::start(options).await;
+        let topic = unique("unguarded");
+        source.create_topic(&topic, 1, 1, &[]).await;
+
+        let mut daemon = Daemon::start(&configured(source, &destination, &[&topic], "acl", ""));
+        wait_blocked(&mut daemon, "would lock out the consumers").await;
+        assert_left(&destination, &[]).await;
+
+        create(&destination, &[read(&topic, "u")]).await;
+        wait_rules(&destination, &[read(&topic, "u"), deny(&topic)]).await;
+    }
+}

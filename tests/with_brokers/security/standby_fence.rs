@@ -6,7 +6,7 @@ use crate::eventually;
 use crate::failback::pairs::wait_status;
 use crate::manual::page::Page;
 use crate::security::acls::{
-    ALL, ALLOW, CLUSTER, DENY, LITERAL, TOPIC, WRITE, all, create, guarded_pair, rule,
+    ALL, ALLOW, CLUSTER, DENY, LITERAL, TOPIC, WRITE, all, create, guarded_pair, rule, wait_rules,
 };
 use crate::security::read_only::{allow, assert_refused, deny, ordinary_producer};
 use crate::support::daemon::{Daemon, config};
@@ -71,6 +71,45 @@ async fn the_standby_denies_writes_and_a_failover_removes_all_deny_acls_without_
     daemon
         .wait_logged(&["WARN", "removed an ACL that denied Write", &topic])
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_superuser_fences_an_application_that_has_all_permissions() {
+    let lent = guarded_pair().await;
+    let active = lent.source;
+    let standby = lent.destination;
+    let topics = ["broad-1", "broad-2"].map(unique);
+    for topic in &topics {
+        active.create_topic(topic, 1, 1, &[]).await;
+    }
+    let others = [
+        rule((TOPIC, "*", LITERAL), "mirror", "*", ALL, ALLOW),
+        rule(
+            (CLUSTER, "kafka-cluster", LITERAL),
+            "mirror",
+            "*",
+            ALL,
+            ALLOW,
+        ),
+        rule((TOPIC, "payroll", LITERAL), "intern", "*", WRITE, DENY),
+    ];
+    create(standby, &others).await;
+
+    let mut daemon = Daemon::start(&config(
+        &active.direct_bootstrap(),
+        &standby.direct_bootstrap(),
+        &[&topics[0], &topics[1]],
+        "[mirror.policy]\nfence_standby = true",
+    ));
+    let fence = topics
+        .each_ref()
+        .map(|topic| rule((TOPIC, topic, LITERAL), "mirror", "*", WRITE, DENY));
+    wait_rules(standby, &[&others[..], &fence].concat()).await;
+
+    let failover = ["failover", "--mirror", "test", "--all", "--yes", "--wait"];
+    done(&mut daemon, &failover).await;
+    assert_eq!(all(standby).await, others.into());
+    daemon.assert_never_logged("creating it again");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,14 +1,14 @@
 //! Decides which destination topics may be *fenced*, that is, get ACLs that deny clients access.
 //! Fencing requires a `Standby` value, which proves that the destination is not the topic's active
-//! cluster. This file obtains these proofs for the jobs that set fences. If two mirrors run in
-//! opposite directions, either cluster can be active, and only `domain::failback::planner` can
-//! issue them.
+//! cluster. This file obtains these proofs. If two mirrors run in opposite directions, either
+//! cluster can be active, and only `domain::failback::planner` can issue them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::failback::planner::{NoStandby, Standby};
 
-use super::acl_error::AclError;
+use crate::access::acl_error::AclError;
 use crate::jobs::context::MirrorContext;
 
 /// Returns those of `topics` that may be fenced now, each with its proof. Returns a retriable error
@@ -16,10 +16,10 @@ use crate::jobs::context::MirrorContext;
 /// been read.
 pub(super) async fn standbys(
     context: &MirrorContext,
-    topics: Vec<Arc<str>>,
-) -> Result<Vec<(Arc<str>, Standby)>, AclError> {
+    topics: BTreeSet<Arc<str>>,
+) -> Result<BTreeMap<Arc<str>, Standby>, AclError> {
     if topics.is_empty() {
-        return Ok(Vec::new());
+        return Ok(BTreeMap::new());
     }
     let Some(pairing) = context.states.pairing(&context.mirror) else {
         let standbys = topics
@@ -31,10 +31,12 @@ pub(super) async fn standbys(
     let plan = Box::pin(context.states.current_plan(&pairing)).await;
     let plan = plan.map_err(|error| AclError::unreached(error.to_string()))?;
 
-    let mut standbys = Vec::new();
+    let mut standbys = BTreeMap::new();
     for topic in topics {
         match plan.topics.get(&topic).map(|planned| planned.fence) {
-            Some(Ok(standby)) => standbys.push((topic, standby)),
+            Some(Ok(standby)) => {
+                standbys.insert(topic, standby);
+            }
             Some(Err(NoStandby::Unread)) => {
                 return Err(AclError::unreached(format!(
                     "it is not known yet whether topic {topic} is a standby"

@@ -1,0 +1,79 @@
+//! Keeps the *fences* of the standby: the ACLs that deny applications Write or Read on its mirrored
+//! topics. `domain::topics::fence` describes their kinds, and decides which ACLs change.
+//!
+//! One job, in the process that coordinates the mirror, creates the fences and keeps them up to
+//! date. When a switch or failover *stops* a topic to make it writable, `sync::topics` removes its
+//! fences, which needs only this cluster. A fence that a switch has left here is first taken over in
+//! `sync/topics/hand_over.rs`.
+
+mod keeper;
+mod standby;
+mod standbys;
+mod survey;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+use truemirror_domain::status::JobName;
+use truemirror_domain::topics::desired::TopicSet;
+use truemirror_domain::topics::fence::FenceKind;
+
+use self::keeper::Keeper;
+pub use self::standby::{Settings, StandbyFences};
+use crate::jobs::periodic::{Pause, Periodic, repeat};
+
+/// The least time between two rounds.
+const SPACING: Duration = Duration::from_millis(200);
+
+/// Keeps the fences until the mirror stops.
+#[truemirror_host::boxed]
+pub async fn run(fences: Arc<StandbyFences>) {
+    let job = FenceJob {
+        fences: &fences,
+        prepared_topics: fences.context.topics.clone(),
+        keepers: Vec::new(),
+    };
+    repeat(&fences.context, job).await;
+}
+
+struct FenceJob<'j> {
+    fences: &'j StandbyFences,
+    prepared_topics: watch::Receiver<Arc<TopicSet>>,
+    /// One for each kind of fence, so that a failure of one does not hold back the others. Empty
+    /// while another process coordinates the mirror.
+    keepers: Vec<Keeper<'j>>,
+}
+
+impl Periodic for FenceJob<'_> {
+    async fn round(&mut self) -> Pause {
+        let context = &self.fences.context;
+        self.prepared_topics.mark_unchanged();
+
+        // Until the state topic is loaded, a topic that is no longer mirrored may appear to be.
+        if !context.states.coordinates(&context.mirror) || !context.states.model().is_loaded() {
+            self.keepers.clear();
+            context.jobs.rest(JobName::ReadOnly);
+            return Pause::UntilChange(SPACING, None);
+        }
+        if self.keepers.is_empty() {
+            self.keepers = FenceKind::ALL
+                .map(|kind| Keeper::new(self.fences, kind))
+                .into();
+        }
+
+        let records = context.states.model().topics(&context.mirror);
+        let mut next_round = Instant::now() + context.refresh_interval;
+        for keeper in &mut self.keepers {
+            next_round = next_round.min(keeper.check_if_due(&records).await);
+        }
+        Pause::UntilChange(SPACING, Some(next_round))
+    }
+
+    async fn changed(&mut self) {
+        if self.prepared_topics.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+}
