@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::shard::{Refusal, TopicChange};
@@ -19,6 +20,8 @@ use super::call_error::{CallError, topic_result};
 use super::changes::parse_patterns;
 use super::forwarding::seen_offset;
 use super::mirror_service::MirrorService;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl MirrorService {
     pub(super) async fn start(
@@ -92,6 +95,15 @@ impl MirrorService {
 
         startable.extend(resumed.iter().cloned());
         if let Some(pairing) = &pairing {
+            // The planner leaves a topic out as long as the read model shows it as finished.
+            if !resumed.is_empty() && !self.states.read_to_end(READ_TIMEOUT).await {
+                let message = "this process cannot read the latest records of the state topic";
+                return Err(CallError::new(
+                    ErrorCode::COORDINATOR_NOT_AVAILABLE,
+                    message,
+                ));
+            }
+
             let started = self
                 .start_paired(pairing, startable, seen_offset(&request), request.dry_run)
                 .await?;
