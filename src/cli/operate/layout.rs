@@ -19,6 +19,12 @@ pub(super) fn labelled(label: &str, text: &str) -> String {
     format!("{label:LABEL_WIDTH$}{}", lines.join(&line_break))
 }
 
+/// True if any text after this line would become arguments of one of Kafka's tools.
+pub(super) fn ends_with_kafka_tool(line: &str) -> bool {
+    let last_part = unbreakable_parts(line).pop().unwrap_or_default();
+    last_part.starts_with("kafka-") && last_part.contains(' ')
+}
+
 fn wrapped(line: &str) -> Vec<String> {
     // The rest of a wrapped shell comment would be a command.
     if line.starts_with("# ") {
@@ -63,6 +69,14 @@ mod tests {
     fn a_command_in_a_comment_stays_on_the_line_of_its_comment_sign() {
         let comment = format!("# kafka-acls.sh --add --topic {}", "t".repeat(TEXT_WIDTH));
         assert_eq!(wrapped(&comment), [comment]);
+    }
+
+    #[test]
+    fn a_host_name_is_not_mistaken_for_a_kafka_tool() {
+        assert!(ends_with_kafka_tool(
+            "grant it: kafka-acls.sh --add --group g"
+        ));
+        assert!(!ends_with_kafka_tool("cannot reach kafka-east"));
     }
 
     #[test]

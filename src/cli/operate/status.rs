@@ -20,7 +20,7 @@ use super::commit_age;
 use super::console::print;
 use super::dead_process;
 use super::findings::request_report;
-use super::layout::labelled;
+use super::layout::{ends_with_kafka_tool, labelled};
 use super::members::gather;
 use super::roles::finished;
 use super::roles::shares;
@@ -286,10 +286,15 @@ fn paragraphs<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> Vec<String
 }
 
 /// Formats one finding. Its code goes at the end of the first line, because later lines may end
-/// with a command to copy.
+/// with a command to copy. If the first line does too, the code gets a line of its own.
 fn finding_row(finding: &Finding) -> String {
     let (fact, details) = finding.text.split_once('\n').unwrap_or((&finding.text, ""));
-    let text = format!("{fact} [{}]\n{details}", finding.code);
+    let separator = if ends_with_kafka_tool(fact) {
+        '\n'
+    } else {
+        ' '
+    };
+    let text = format!("{fact}{separator}[{}]\n{details}", finding.code);
     let label = match finding.severity {
         Severity::Blocker => "BLOCKER",
         Severity::Wait => "WAITING",
