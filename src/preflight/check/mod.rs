@@ -253,6 +253,8 @@ async fn check_mirror(
     let mut selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
     if let Some((destination, states)) = destination_with_states {
         let upstream = survey::state::of_source(&config.state, &source).await;
+        // The readiness check reports a state topic that cannot be read.
+        let upstream = upstream.unwrap_or_default();
         let clusters = MirrorClusters {
             config,
             mirror,

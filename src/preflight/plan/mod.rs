@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_config::Config;
-use truemirror_coordinator::{Pairing, ReadModel};
+use truemirror_coordinator::{Pairing, ReadModel, Upstream};
 use truemirror_domain::topics::desired::another_source;
 use truemirror_host::boxed;
 use truemirror_inventory::Endpoint;
@@ -87,6 +87,14 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
         match connect(Endpoint::source(config, mirror)).await {
             Ok(source) => {
                 let upstream = survey::state::of_source(&config.state, &source).await;
+                let upstream = upstream.unwrap_or_else(|cause| {
+                    let row = Row::new(&mirror.name, rows::SOURCE, "", Action::Unknown);
+                    let name = source.name();
+                    plan.rows.push(
+                        row.remark(format!("cannot tell what {name} mirrors itself: {cause}")),
+                    );
+                    Upstream::default()
+                });
                 let clusters = MirrorClusters {
                     config,
                     mirror,

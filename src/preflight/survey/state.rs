@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_config::{self as config, Scope};
 use truemirror_coordinator::{ReadModel, Upstream};
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::seen::Seen;
+use truemirror_domain::seen::Unread;
 use truemirror_domain::state_topic::values::unfit_configs;
 use truemirror_host::boxed;
 use truemirror_kafka::admin::negotiation::{AcceptedTopic, WantedTopic};
@@ -48,15 +48,14 @@ pub(crate) async fn read_remedy(state: &config::State, connected: &Connected) ->
     }
 }
 
-/// Reads the source's state topic. The result has no content if the source has no such topic, or if
-/// the topic cannot be read.
+/// Reads the source's state topic. The result has no content if the source has no such topic.
 #[boxed]
-pub async fn of_source(state: &config::State, source: &Connected) -> Upstream {
+pub async fn of_source(state: &config::State, source: &Connected) -> Result<Upstream, Unread> {
     let upstream = Upstream::default();
-    if let Seen::Is(states) = source.states(&state.topic).await {
-        upstream.set(&state.topic, &states);
+    if let Some(states) = source.states(&state.topic).await.require()? {
+        upstream.set(&state.topic, states);
     }
-    upstream
+    Ok(upstream)
 }
 
 /// Returns the problems of an existing state topic with this many partitions, and its configs. If

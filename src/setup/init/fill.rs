@@ -52,7 +52,9 @@ async fn estimate_costs(config: &Config, mirror: &Mirror) -> Option<Costs> {
         return None;
     };
 
-    let upstream = state::of_source(&config.state, &source).await;
+    let upstream = state::of_source(&config.state, &source)
+        .await
+        .unwrap_or_default();
     let pair = MirrorClusters {
         config,
         mirror,
