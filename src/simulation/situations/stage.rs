@@ -209,6 +209,8 @@ impl Stage {
 
     /// Runs a command, and adds its output to the text transcript.
     pub(super) async fn record(&mut self, host: Host, command: &str) {
+        // Brokers that have just been started must begin to listen first.
+        tokio::task::yield_now().await;
         if let Some(hook) = self.before_record {
             hook(self, host, command).await;
         }
