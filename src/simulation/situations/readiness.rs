@@ -11,7 +11,8 @@ use super::damage::{offset, set_offset};
 use super::play;
 use super::stage::{Stage, produce};
 use super::table::{
-    EAST, INTO_WEST, WEST, configure_pair, lose_east_and_fail_over, start_mirror, start_pair,
+    EAST, INTO_WEST, WEST, configuration, configure_pair, lose_east_and_fail_over, start_mirror,
+    start_pair,
 };
 use crate::kafka::Configs;
 
@@ -227,5 +228,24 @@ fn the_open_transactions_of_an_unreachable_source_are_unknown() {
                 r#""open_transactions": null"#,
             )
             .await;
+    });
+}
+
+#[test]
+fn a_hidden_topic_that_an_acl_names_blocks_a_switch_until_it_is_excluded() {
+    const DRY_RUN: &str = "switch --all --dry-run";
+
+    play(async |stage| {
+        stage.east.state().hide("invoices");
+        stage.configure(INTO_WEST, &configuration(&stage.east, &stage.west));
+        stage.edit_configuration(INTO_WEST, r#"["orders", "invoices"]"#, r#"[".*"]"#);
+        stage.start(INTO_WEST).await;
+        for command in ["check", "status", DRY_RUN] {
+            stage.expect(INTO_WEST, command, 1, "topic invoices").await;
+        }
+
+        stage.append_to_configuration(INTO_WEST, "\ntopics.exclude = [\"invoices\"]");
+        stage.start(INTO_WEST).await;
+        stage.expect(INTO_WEST, DRY_RUN, 0, "ready to switch").await;
     });
 }

@@ -17,7 +17,7 @@ use crate::security::acls::{self, Rule};
 use crate::security::connections;
 use crate::support::daemon::{Daemon, SHORT_SESSION, config, member};
 use crate::support::groups::{commit, wait_offset};
-use crate::support::kafka::{KafkaCluster, unique};
+use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{check, done, offline};
 use crate::support::poll_until;
 use crate::support::producer::records;
@@ -209,9 +209,66 @@ async fn the_printed_grants_are_enough_for_mirroring_and_failback() {
     }
 }
 
-/// For `tests/run full`: the test starts two secured clusters.
+/// For `tests/run full`: the tests start secured clusters.
 mod long {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn on_an_open_cluster_only_resources_that_already_have_acls_are_granted() {
+        let source = connections::cluster("open-grants", "SASL_PLAINTEXT", |options| {
+            with_sasl(options)
+                .with(
+                    "authorizer.class.name",
+                    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+                )
+                .with("allow.everyone.if.no.acl.found", "true")
+        })
+        .await;
+        let (_, destination) = shared_pair().await;
+        let stem = unique("open");
+        let [clicks, payments] = ["clicks", "payments"].map(|name| format!("{stem}-{name}"));
+        for topic in [&clicks, &payments] {
+            source.create_topic(topic, 1, 1, &[]).await;
+        }
+        let others = [&payments, "payroll"].map(|topic| acls::read(topic, "shop"));
+        acls::create(&source, &others).await;
+
+        let password = secret_file(source.directory(), PASSWORD);
+        let login = format!(
+            "[mirror.source.security]\nprotocol = 'SASL_PLAINTEXT'\nsasl_mechanism = 'PLAIN'\n\
+             username = 'mirror'\npassword_file = {password:?}\n"
+        );
+        let pattern = format!("{stem}-.*");
+        let text = config(
+            &source.bootstrap(),
+            &destination.bootstrap(),
+            &[&pattern],
+            &login,
+        );
+        let mut daemon = Daemon::start(&text);
+        let file = daemon.config_file();
+
+        let arguments = ["--grants", "--side", "source", "--for", "switch"];
+        let script = poll_until("the hidden topic has a command", async || {
+            let (_, script) = check(&file, &arguments).await;
+            let is_granted = script.contains(&payments);
+            is_granted.then(|| script.clone()).ok_or(script)
+        })
+        .await;
+        let commands = script
+            .lines()
+            .filter(|line| line.starts_with("kafka-acls.sh"));
+        let commands = Vec::from_iter(commands);
+        assert!(
+            matches!(commands[..], [only] if only.ends_with(&format!("Configs --topic {payments}"))),
+            "{script}"
+        );
+
+        paste_as_super_user(commands[0], &[&source]).await;
+        for topic in [&clicks, &payments] {
+            wait_mirrored(&mut daemon, topic, 0).await;
+        }
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn all_sync_jobs_work_with_the_printed_grants_through_kills_and_freezes() {
