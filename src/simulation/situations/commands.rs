@@ -6,7 +6,7 @@ use truemirror_cli::program::{findings_text, plan_text};
 use truemirror_cli::{Command, CommandLine, exit};
 use truemirror_config::Config;
 use truemirror_host::simulated::Output;
-use truemirror_preflight::check::{Sites, check};
+use truemirror_preflight::check::{GrantOptions, Sites, check, grants};
 use truemirror_preflight::plan::plan;
 
 #[derive(Debug)]
@@ -36,7 +36,17 @@ pub(super) async fn run(arguments: &[&str]) -> Printed {
         Command::Check(args) => {
             let file = &args.config.config;
             let config = Config::load(file, site.as_deref()).unwrap();
-            let findings = check(&Sites::load(config, file).unwrap(), &args.grants).await;
+            let sites = Sites::load(config, file).unwrap();
+            if args.grants.only_grants {
+                let options = GrantOptions::resolve(&args.grants, &sites.own, sites.other.as_ref());
+                let grants = grants(&sites.own, &options.unwrap()).await;
+                return Printed {
+                    stderr: grants.notes.join("\n"),
+                    ..Printed::report(grants.script, false)
+                };
+            }
+
+            let findings = check(&sites, &args.grants).await;
             Printed::report(findings_text(&findings, &args), findings.report.failed())
         }
         Command::Plan(args) => {
