@@ -11,19 +11,20 @@ use std::time::Duration;
 
 use humantime::format_duration;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
-use truemirror_config as config;
+use truemirror_config::{self as config, Scope};
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::admin::{Configs, describe_group};
+use truemirror_kafka::cluster::grants::Kind;
 use truemirror_wire::consumer_protocol::{
     ConsumerProtocolSubscription, MemberData, PROTOCOL, PROTOCOL_TYPE, decode,
 };
-use truemirror_wire::error_code::ErrorCode;
 
 use super::DESTINATION;
-use super::permissions::{READ, lacks};
+use super::grants::{Resource, When, required};
 use super::report::{CheckReport, some};
-use crate::survey::{Connected, Remedy};
+use crate::survey::Connected;
 
 const GROUP: &str = "group";
 const SESSION: &str = "group.session_timeout";
@@ -35,19 +36,30 @@ pub(super) async fn group(
     report: &mut CheckReport,
 ) {
     let id: Arc<str> = group.id.as_str().into();
+    let needed = required(When::Always, Resource::OwnGroup, Side::Destination);
+    let own_group = [Scope::Name(group.id.clone())];
+    match destination
+        .missing_grant(&needed, Kind::Group, &own_group)
+        .await
+    {
+        Ok(None) => {}
+        Ok(Some(grant)) => {
+            let found = format!("{id}: Read is missing, so no process can join the group");
+            return report.fail(GROUP, DESTINATION, found, grant);
+        }
+        Err(cause) => {
+            return report.fail(GROUP, DESTINATION, cause.to_string(), destination.see_log());
+        }
+    }
+
     let describe = |connection| describe_group(connection, &id, destination.time_limit);
     let responses = destination.on_each_broker(describe).await;
-    let grant = || Remedy::grant(&destination.tools, &["Read"], &["--group", &id]);
 
     let mut last_error = None;
     for (broker, response) in responses {
         match response {
-            Ok(described) => return check_described(&id, broker, &described, grant(), report),
+            Ok(described) => return check_described(&id, broker, &described, report),
             Err(error) => match error.code() {
-                Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => {
-                    let found = format!("{id}: {}", chain(&error));
-                    return report.fail(GROUP, DESTINATION, found, grant());
-                }
                 // This broker does not coordinate the group.
                 Some(code) if code.is_coordinator_error() => {}
                 _ => last_error = Some((broker, error)),
@@ -71,18 +83,7 @@ pub(super) async fn group(
 }
 
 /// Checks the group coordinator's description of the group.
-fn check_described(
-    id: &str,
-    broker: BrokerId,
-    group: &DescribedGroup,
-    grant: Remedy,
-    report: &mut CheckReport,
-) {
-    if lacks(group.authorized_operations, READ) {
-        let found = format!("{id}: Read is missing, so no process can join the group");
-        return report.fail(GROUP, DESTINATION, found, grant);
-    }
-
+fn check_described(id: &str, broker: BrokerId, group: &DescribedGroup, report: &mut CheckReport) {
     let members = group.members.len();
     let is_foreign = members > 0
         && (&*group.protocol_type != PROTOCOL_TYPE
@@ -229,25 +230,21 @@ mod tests {
     }
 
     #[test]
-    fn a_group_used_by_another_application_or_without_read_permission_fails() {
-        let group = |protocol: &'static str, members: usize, operations: i32| {
+    fn a_group_used_by_another_application_fails() {
+        let group = |protocol: &'static str, members: usize| {
             DescribedGroup::default()
                 .with_protocol_type("consumer".into())
                 .with_protocol_data(protocol.into())
                 .with_members(vec![DescribedGroupMember::default(); members])
-                .with_authorized_operations(operations)
         };
-        let read = 1 << 3;
         for (group, wanted) in [
-            (group("truemirror", 2, read), CheckResult::Ok),
-            (group("", 0, read), CheckResult::Ok),
-            (group("range", 0, read), CheckResult::Ok),
-            (group("", 0, i32::MIN), CheckResult::Ok),
-            (group("range", 1, read), CheckResult::Fail),
-            (group("", 0, 1 << 8), CheckResult::Fail),
+            (group("truemirror", 2), CheckResult::Ok),
+            (group("", 0), CheckResult::Ok),
+            (group("range", 0), CheckResult::Ok),
+            (group("range", 1), CheckResult::Fail),
         ] {
             let mut report = CheckReport::default();
-            check_described("g", BrokerId(1), &group, "grant".into(), &mut report);
+            check_described("g", BrokerId(1), &group, &mut report);
             assert_eq!(report.rows[0].result, wanted, "{group:?}");
         }
     }

@@ -883,7 +883,7 @@ async fn missing_permissions_are_named_with_the_command_that_grants_them() {
             "{grant} --operation Create --operation Write --operation Read --operation Describe --operation DescribeConfigs \
              --topic __mirror_state"
         ),
-        "DescribeGroups of truemirror was refused: GROUP_AUTHORIZATION_FAILED",
+        "truemirror: Read is missing, so no process can join the group",
         &format!("{grant} --operation Read --group truemirror"),
         // ClusterAction is enough, although the broker shows no operations without Describe.
         "truemirror can write control records",
