@@ -233,7 +233,7 @@ impl ClusterReader<'_> {
     }
 
     /// All ACLs; `None` without an authorizer. `Unread::Blocked` if truemirror may not list them.
-    pub async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, Unread> {
+    pub(crate) async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, Unread> {
         self.in_time(read_acls(self.cluster)).await?
     }
 

@@ -11,7 +11,7 @@ use truemirror_config::Scope;
 use truemirror_domain::access::authorizer::{CLUSTER_NAME, Decision};
 use truemirror_domain::seen::Unread;
 use truemirror_kafka::admin::permissions::{
-    DELETE, DESCRIBE, NOT_SHOWN, Operation, READ, allowed, may_describe_transactional_id,
+    DELETE, DESCRIBE, NOT_SHOWN, Operation, READ, allowed, may_describe_transactional_ids,
 };
 use truemirror_kafka::admin::{describe_cluster, describe_groups};
 use truemirror_kafka::cluster::grants::Kind;
@@ -132,7 +132,7 @@ impl OwnPermissions {
         Ok(answers.first().copied().unwrap_or_default())
     }
 
-    const fn reader(&self) -> ClusterReader<'_> {
+    pub(crate) const fn reader(&self) -> ClusterReader<'_> {
         ClusterReader {
             cluster: &self.cluster,
             time_limit: self.time_limit,
@@ -157,15 +157,15 @@ impl OwnPermissions {
             }
             Kind::Group => return self.read_groups(names).await,
             Kind::TransactionalId => {
-                for name in names {
-                    let reading = may_describe_transactional_id(&connection, name, timeout);
-                    let authorized = match reader.read(SUBJECT, reading).await? {
-                        Some(true) => Authorized::ONLY_DESCRIBE_IS_KNOWN,
+                let reading = may_describe_transactional_ids(&connection, names, timeout);
+                for (name, may_describe) in reader.read(SUBJECT, reading).await? {
+                    let authorized = if may_describe {
+                        Authorized::ONLY_DESCRIBE_IS_KNOWN
+                    } else {
                         // Write implies Describe, so it is missing too.
-                        Some(false) => Authorized::from_bits(0),
-                        None => continue,
+                        Authorized::from_bits(0)
                     };
-                    by_name.insert(Arc::clone(name), authorized);
+                    by_name.insert(name, authorized);
                 }
             }
             Kind::Cluster => {

@@ -17,7 +17,7 @@ use truemirror_domain::topics::read_only::denied_of_cluster;
 use super::acls::may_describe_group;
 use super::describe_cluster;
 use super::errors::AdminError;
-use super::permissions::{Visibility, may_describe_transactional_id, visibility};
+use super::permissions::{Visibility, may_describe_transactional_ids, visibility};
 use crate::cluster::Cluster;
 use crate::cluster::grants::{AclResource, Grant, Guarded, Kind};
 use crate::cluster::tools::Tools;
@@ -71,7 +71,9 @@ impl AccessProbe<'_> {
         if acls.guards(ResourceType::TransactionalId, UNUSED_NAME) {
             return Ok(None);
         }
-        Ok(may_describe_transactional_id(self.connection, UNUSED_NAME, self.timeout).await?)
+        let ids = [UNUSED_NAME.into()];
+        let answers = may_describe_transactional_ids(self.connection, &ids, self.timeout).await?;
+        Ok(answers.into_values().next())
     }
 
     /// True if the broker denies truemirror an operation on the cluster, or hides a topic that has

@@ -10,6 +10,7 @@ pub mod log_sizes;
 pub mod markers;
 pub mod negotiation;
 pub mod new_topics;
+pub mod permission_set;
 pub mod permissions;
 pub mod quotas;
 pub mod replication;

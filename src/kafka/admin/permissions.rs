@@ -148,23 +148,29 @@ pub async fn visibility(
     Ok(answers)
 }
 
-/// Whether we may describe a transactional ID, which need not exist. `None` if the broker does not
-/// say, as before Kafka 3.0.
-pub async fn may_describe_transactional_id(
+/// Whether we may describe each of these transactional IDs, which need not exist. Empty before
+/// Kafka 3.0, which has no request for this.
+pub async fn may_describe_transactional_ids(
     connection: &Connection,
-    id: &str,
+    ids: &[Arc<str>],
     timeout: Duration,
-) -> Result<Option<bool>, RequestError> {
+) -> Result<BTreeMap<Arc<str>, bool>, RequestError> {
+    let mut answers = BTreeMap::new();
     let version = connection.version_of::<DescribeTransactionsRequest>();
     if version.is_err() {
-        return Ok(None);
+        return Ok(answers);
     }
 
-    let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![text(id)]);
-    let response = connection.call(&request, timeout).await?;
-    Ok(response.transaction_states.first().map(|state| {
-        ErrorCode(state.error_code) != ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-    }))
+    for chunk in ids.chunks(AT_ONCE) {
+        let ids = chunk.iter().map(|id| text(id)).collect();
+        let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
+        for state in connection.call(&request, timeout).await?.transaction_states {
+            let code = ErrorCode(state.error_code);
+            let is_allowed = code != ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
+            answers.insert(state.transactional_id.as_str().into(), is_allowed);
+        }
+    }
+    Ok(answers)
 }
 
 /// Asks for these topics by name, and creates none.

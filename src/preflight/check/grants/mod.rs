@@ -5,8 +5,6 @@
 
 mod flags;
 mod needed;
-mod observed;
-mod permissions;
 mod table;
 
 use std::fmt;
@@ -14,20 +12,19 @@ use std::path::Path;
 
 use futures::future::join_all;
 use serde::Serialize;
-use truemirror_config::{Config, Scope};
+use truemirror_config::{Config, Mirror, Scope};
 use truemirror_domain::address::Address;
 use truemirror_domain::side::Side;
 use truemirror_host::boxed;
-use truemirror_inventory::Endpoint;
+use truemirror_inventory::{Endpoint, PermissionSurvey, survey_permissions};
 use truemirror_kafka::admin::acls::{self, AclSupport};
+use truemirror_kafka::admin::permission_set::Permissions;
 use truemirror_kafka::admin::permissions::{CLUSTER_ACTION, DESCRIBE};
 use truemirror_kafka::cluster::grants::{AclResource, FIRST_ACL_WARNING, Grant, Guarded, Kind};
 use truemirror_kafka::cluster::tools::{Grantee, Tools, admin_file, quoted};
 
 pub use self::flags::{GrantFlags, GrantOptions, UnknownSide};
 use self::needed::{Account, Extras, Version, needed};
-use self::observed::{Observed, observe};
-use self::permissions::Permissions;
 pub(super) use self::table::required;
 pub use self::table::{PERMISSIONS, Permission, Resource, When};
 use super::Sites;
@@ -330,6 +327,24 @@ pub async fn grants(config: &Config, options: &GrantOptions) -> Grants {
     Grants { notes, ..grants }
 }
 
+/// Compares the `needed` permissions with the cluster. On an open cluster this adds topics that have
+/// ACLs, but only those that a mirror selects.
+async fn observe(
+    config: &Config,
+    connected: &Connected,
+    needed: &mut Permissions,
+) -> PermissionSurvey {
+    let is_relevant = |resource: &AclResource| {
+        let name = resource.scope.example();
+        let selects = |mirror: &Mirror| {
+            let filter = &mirror.topics.filter;
+            filter.matches(&name) || filter.matches(&filter.prefix.copy(&name))
+        };
+        resource.kind != Kind::Topic || config.mirrors.iter().any(selects)
+    };
+    survey_permissions(&connected.permissions, needed, is_relevant).await
+}
+
 /// Whether the cluster supports ACLs. If it does not, `kafka-acls.sh` would fail.
 async fn acl_support(connected: &Connected) -> AclSupport {
     match connected.any().await {
@@ -353,7 +368,7 @@ async fn note_without_acls(connected: &Connected, account: &Account<'_>) -> Opti
 }
 
 /// Says what is known about the missing permissions, unless the script speaks for itself.
-fn note_about(cluster: &str, observed: &Observed) -> Option<String> {
+fn note_about(cluster: &str, observed: &PermissionSurvey) -> Option<String> {
     if let Some(cause) = &observed.failure {
         return Some(format!(
             "cannot tell which permissions are missing on {cluster}: {cause}"

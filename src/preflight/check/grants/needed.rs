@@ -10,13 +10,13 @@ use truemirror_domain::topics::drill;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, TRANSACTIONAL_PREFIX, rescue_prefix};
 use truemirror_inventory::Endpoint;
+use truemirror_kafka::admin::permission_set::Permissions;
 use truemirror_kafka::admin::permissions::accepts_markers_with_alter;
 use truemirror_kafka::cluster::grants::Kind;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
 use truemirror_kafka::consumer_groups::configs::knows_group_configs;
 use truemirror_kafka::network::connection::Connection;
 
-use super::permissions::Permissions;
 use super::table::{PERMISSIONS, Resource, When};
 
 /// Records that a repair removes are first saved to a *rescue topic*, which is named after the

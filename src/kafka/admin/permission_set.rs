@@ -5,16 +5,17 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use truemirror_config::Scope;
-use truemirror_kafka::admin::permissions::{OPERATIONS, Operation, operation_names};
-use truemirror_kafka::cluster::grants::{AclResource, FIRST_ACL_WARNING, Grant, Guarded, Kind};
-use truemirror_kafka::cluster::tools::{Tools, in_prose};
+
+use super::permissions::{OPERATIONS, Operation, operation_names};
+use crate::cluster::grants::{AclResource, FIRST_ACL_WARNING, Grant, Guarded, Kind};
+use crate::cluster::tools::{Tools, in_prose};
 
 /// The operations on each resource, with one bit for each operation code.
 #[derive(Clone, Debug, Default)]
-pub(in crate::check) struct Permissions(BTreeMap<AclResource, i32>);
+pub struct Permissions(BTreeMap<AclResource, i32>);
 
 impl Permissions {
-    pub(super) fn add(&mut self, kind: Kind, scopes: &[Scope], operations: &[Operation]) {
+    pub fn add(&mut self, kind: Kind, scopes: &[Scope], operations: &[Operation]) {
         // The pattern `[*]` matches no topic, but an ACL for the name `*` applies to all topics.
         let is_possible = |scope: &&Scope| kind != Kind::Topic || scope.can_have_topics();
         for scope in scopes.iter().filter(is_possible).cloned() {
@@ -22,22 +23,22 @@ impl Permissions {
         }
     }
 
-    pub(super) fn add_resource(&mut self, resource: &AclResource, operations: &[Operation]) {
+    pub fn add_resource(&mut self, resource: &AclResource, operations: &[Operation]) {
         for operation in operations {
             *self.0.entry(resource.clone()).or_default() |= operation.bit();
         }
     }
 
-    pub(super) fn resources(&self) -> impl Iterator<Item = &AclResource> {
+    pub fn resources(&self) -> impl Iterator<Item = &AclResource> {
         self.0.keys()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The resources of one type, with their operations.
-    pub(super) fn of(&self, kind: Kind) -> Vec<(&AclResource, Vec<Operation>)> {
+    pub fn of(&self, kind: Kind) -> Vec<(&AclResource, Vec<Operation>)> {
         let of_kind = self.0.iter().filter(|(resource, _)| resource.kind == kind);
         of_kind
             .map(|(resource, bits)| (resource, operations(*bits)))
@@ -45,14 +46,14 @@ impl Permissions {
     }
 
     /// The permissions on the guarded resources, and those on all others.
-    pub(super) fn split(&self, guarded: &Guarded) -> (Self, Self) {
+    pub fn split(&self, guarded: &Guarded) -> (Self, Self) {
         let all = self.0.clone().into_iter();
         let (safe, unproved) = all.partition(|(resource, _)| guarded.has(resource));
         (Self(safe), Self(unproved))
     }
 
     /// The operations that wider scopes already allow on all names of `resource`.
-    pub(super) fn inherited(&self, resource: &AclResource) -> Vec<Operation> {
+    pub fn inherited(&self, resource: &AclResource) -> Vec<Operation> {
         let kind = resource.kind;
         let wider = resource.scope.wider().into_iter();
         let bits = wider.filter_map(|scope| self.0.get(&AclResource { kind, scope }));
@@ -68,7 +69,7 @@ impl Permissions {
     }
 
     /// A text for each resource, such as `Read/Write on topic payments-*`.
-    pub(super) fn in_words(&self) -> Vec<String> {
+    pub fn in_words(&self) -> Vec<String> {
         let mut texts = Vec::new();
         for (AclResource { kind, scope }, bits) in self.essential() {
             let noun = type_name(*kind);
@@ -85,7 +86,7 @@ impl Permissions {
 
     /// A short description: the permissions themselves if they are few, otherwise their resource
     /// types.
-    pub(in crate::check) fn summary(&self) -> String {
+    pub fn summary(&self) -> String {
         const LONGEST_LIST: usize = 80;
         let list = self.in_words().join(" and ");
         if list.len() <= LONGEST_LIST {
@@ -105,7 +106,7 @@ impl Permissions {
 
     /// The part of a `KafkaUser` that grants these permissions, as YAML. The ACLs on resources that
     /// are not `guarded` are comments.
-    pub(super) fn strimzi_spec(&self, guarded: &Guarded) -> String {
+    pub fn strimzi_spec(&self, guarded: &Guarded) -> String {
         let (safe, unproved) = self.split(guarded);
         let mut lines = vec!["spec:\n  authorization:\n    type: simple\n    acls:".to_owned()];
         lines.extend(safe.strimzi_acls());
@@ -142,7 +143,7 @@ impl Permissions {
 
     /// The lines of the script. A wider scope that is only a comment does not replace a narrower
     /// one that can be granted.
-    pub(super) fn commands(&self, tools: &Tools, guarded: &Guarded) -> Vec<String> {
+    pub fn commands(&self, tools: &Tools, guarded: &Guarded) -> Vec<String> {
         let (safe, unproved) = self.split(guarded);
         let mut by_command: BTreeMap<_, Vec<AclResource>> = BTreeMap::new();
         for (resource, bits) in safe.essential().chain(unproved.essential()) {

@@ -3,68 +3,67 @@
 
 use std::collections::BTreeSet;
 
-use truemirror_config::{Config, Mirror};
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::authorizer::{Acls, Decision};
 use truemirror_domain::seen::Unread;
 use truemirror_domain::topics::read_only::topic_of;
 use truemirror_kafka::admin::default_access::DefaultAccess;
+use truemirror_kafka::admin::permission_set::Permissions;
 use truemirror_kafka::admin::permissions::WRITE;
 use truemirror_kafka::cluster::grants::{AclResource, Guarded, Kind};
 
-use super::permissions::Permissions;
-use crate::survey::Connected;
+use super::cluster::ClusterReader;
+use super::permissions::OwnPermissions;
 
 /// What a cluster has reported about the needed permissions.
 #[derive(Default)]
-pub(super) struct Observed {
-    pub(super) guarded: Guarded,
-    pub(super) missing: Permissions,
+pub struct PermissionSurvey {
+    pub guarded: Guarded,
+    pub missing: Permissions,
     /// Brokers do not report every operation, such as Write on a transactional ID.
-    pub(super) has_unreported: bool,
+    pub has_unreported: bool,
     /// Why further permissions may be missing.
-    pub(super) failure: Option<Unread>,
+    pub failure: Option<Unread>,
 }
 
 /// Compares `needed` with the cluster. A grant for a prefix or for `*` may be unsafe there, so this
-/// also adds the missing permissions on the guarded resources within it to `needed`.
-pub(super) async fn observe(
-    config: &Config,
-    connected: &Connected,
+/// also adds the missing permissions on the guarded resources within it to `needed`, except on
+/// those that belong to other applications.
+pub async fn survey_permissions(
+    own: &OwnPermissions,
     needed: &mut Permissions,
-) -> Observed {
-    let mut observed = Observed::default();
-    let rules = observed.read_acls(connected).await;
+    is_relevant: impl Fn(&AclResource) -> bool,
+) -> PermissionSurvey {
+    let tools = own.reader().cluster.tools();
+    let mut survey = PermissionSurvey::default();
+    let rules = survey.read_acls(own.reader()).await;
 
-    let (_, unproved) = needed.split(&observed.guarded);
-    let resources = rules
-        .iter()
-        .filter_map(|rule| connected.tools.resource_of(rule));
+    let (_, unproved) = needed.split(&survey.guarded);
+    let resources = rules.iter().filter_map(|rule| tools.resource_of(rule));
     let mut checked = needed.clone();
     for resource in BTreeSet::from_iter(resources) {
-        if is_selected(config, &resource) {
+        if is_relevant(&resource) {
             checked.add_resource(&resource, &unproved.inherited(&resource));
         }
     }
 
     let fenced = rules.iter().filter(|rule| topic_of(rule).is_some());
-    let fenced = BTreeSet::from_iter(fenced.filter_map(|rule| connected.tools.resource_of(rule)));
+    let fenced = BTreeSet::from_iter(fenced.filter_map(|rule| tools.resource_of(rule)));
     for kind in Kind::ALL {
-        if let Err(cause) = observed.compare(connected, &checked, kind, &fenced).await {
-            observed.failure = Some(cause);
+        if let Err(cause) = survey.compare(own, &checked, kind, &fenced).await {
+            survey.failure = Some(cause);
         }
     }
 
-    for resource in observed.missing.resources() {
+    for resource in survey.missing.resources() {
         needed.add_resource(resource, &unproved.inherited(resource));
     }
-    observed
+    survey
 }
 
-impl Observed {
+impl PermissionSurvey {
     /// Returns the cluster's ACLs, or none if they cannot be read.
-    async fn read_acls(&mut self, connected: &Connected) -> BTreeSet<AclRule> {
-        let reader = connected.reader();
+    async fn read_acls(&mut self, reader: ClusterReader<'_>) -> BTreeSet<AclRule> {
         let rules = match reader.acls().await {
             Ok(rules) => rules.unwrap_or_default(),
             // Describe on the cluster is missing, which the comparison will find.
@@ -79,7 +78,7 @@ impl Observed {
         // ACLs, it could be due to an ACL for `*`.
         self.guarded = match reader.default_access(&Acls::new(&rules)).await {
             Ok(DefaultAccess::Closed) => Guarded::everything(),
-            _ => connected.tools.guarded_by(&rules),
+            _ => reader.cluster.tools().guarded_by(&rules),
         };
         rules
     }
@@ -87,14 +86,14 @@ impl Observed {
     /// `fenced` are the topics on which an ACL denies Write to all users.
     async fn compare(
         &mut self,
-        connected: &Connected,
+        own: &OwnPermissions,
         needed: &Permissions,
         kind: Kind,
         fenced: &BTreeSet<AclResource>,
     ) -> Result<(), Unread> {
         let needed = needed.of(kind);
         let scopes = Vec::from_iter(needed.iter().map(|(resource, _)| resource.scope.clone()));
-        let answers = connected.permissions.on_scopes(kind, &scopes).await?;
+        let answers = own.on_scopes(kind, &scopes).await?;
 
         for ((resource, operations), authorized) in needed.into_iter().zip(answers) {
             let mut denied = authorized.with(Decision::Denied, &operations);
@@ -112,14 +111,4 @@ impl Observed {
         }
         Ok(())
     }
-}
-
-/// False for the topics of other applications, on which truemirror needs no permissions.
-fn is_selected(config: &Config, resource: &AclResource) -> bool {
-    let name = resource.scope.example();
-    let selects = |mirror: &Mirror| {
-        let filter = &mirror.topics.filter;
-        filter.matches(&name) || filter.matches(&filter.prefix.copy(&name))
-    };
-    resource.kind != Kind::Topic || config.mirrors.iter().any(selects)
 }
