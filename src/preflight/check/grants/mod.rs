@@ -399,8 +399,10 @@ async fn printed(config: &Config, options: &GrantOptions, reached: &Reached<'_>)
         let cluster = account.cluster();
         let connected = connection(reached, &account);
         // During a migration, `status` can then warn if a consumer group that is about to move
-        // reads a topic that is not mirrored.
-        if options.is_for_migration && account.endpoint.side == Side::Source {
+        // reads a topic that is not mirrored. This is optional, so it is left out where it could
+        // not be a comment.
+        let can_comment = connected.is_some() || !options.is_for_strimzi;
+        if options.is_for_migration && account.endpoint.side == Side::Source && can_comment {
             account
                 .permissions
                 .add(Kind::Topic, &[Scope::All], &[DESCRIBE]);
