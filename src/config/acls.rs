@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use truemirror_domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
-use truemirror_domain::access::scope::{Inclusion, Selection};
+use truemirror_domain::sync_scope::{Inclusion, Selection};
 use truemirror_domain::topics::read_only;
 
 use super::{NamePatterns, PatternError, TopicFilter};

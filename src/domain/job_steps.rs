@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use crate::access::acls::{AclChanges, AclRule};
 use crate::access::quotas::{QuotaChange, Quotas, quota_changes};
-use crate::access::scope::Scope;
 use crate::claims::{AclClaims, GroupConfigClaims, QuotaNotes, with_highest_quotas};
 use crate::failback::paired_acls::PairedAcls;
 use crate::groups::config_changes;
 use crate::migration::acls::{ActiveTopics, Restriction};
 use crate::side::BySide;
+use crate::sync_scope::Scope;
 use crate::topics::desired::{ConfigChange, Values};
 use crate::topics::read_only::is_probe;
 
@@ -103,7 +103,7 @@ pub fn group_config_step(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::scope::tests::{Example, rules};
+    use crate::sync_scope::tests::{Example, rules};
 
     fn step(example: &Example) -> AclChanges {
         acl_step(AclFacts {

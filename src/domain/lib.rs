@@ -33,6 +33,7 @@ pub mod side;
 pub mod standing;
 pub mod state_topic;
 pub mod status;
+pub mod sync_scope;
 pub mod takeover;
 pub mod throughput;
 pub mod topics;

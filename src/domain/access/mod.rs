@@ -8,4 +8,3 @@ pub mod first_acls;
 pub mod hosts;
 pub mod own_principals;
 pub mod quotas;
-pub mod scope;

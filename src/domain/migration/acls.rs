@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use crate::access::acls::{AclChanges, AclRule, Operation, Permission, ResourceType};
 use crate::access::authorizer::EVERYBODY;
-use crate::access::scope::{Scope, allows_use, topic_grants};
 use crate::side::{BySide, Side};
+use crate::sync_scope::{Scope, allows_use, topic_grants};
 
 const NEEDED_TO_CONSUME: [Operation; 4] = [
     Operation::All,
@@ -189,7 +189,7 @@ fn names_one_topic(rule: &AclRule) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::scope::tests::{Example, rules};
+    use crate::sync_scope::tests::{Example, rules};
 
     const SHOP: &str = "shop All orders, shop All ord+";
     const BANK: &str = "bank All payments, bank All pay+";

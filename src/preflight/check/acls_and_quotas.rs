@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use truemirror_config::Mirror;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::access::acls::AclRule;
-use truemirror_domain::access::scope::Selection;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::sync_scope::Selection;
 use truemirror_kafka::admin::default_access::{DefaultAccess, first_acl_advice};
 
 use super::grants::When;

@@ -3,9 +3,9 @@
 
 use truemirror_coordinator::Pairing;
 use truemirror_domain::access::quotas::{QuotaChange, Quotas};
-use truemirror_domain::access::scope::Selection;
 use truemirror_domain::job_steps::quota_step;
 use truemirror_domain::side::BySide;
+use truemirror_domain::sync_scope::Selection;
 
 use super::rows::{Action, Row};
 use crate::survey::acls::scope;

@@ -8,9 +8,9 @@ use truemirror_coordinator::Pairing;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::access::authorizer::Acls;
 use truemirror_domain::access::first_acls::first_acls;
-use truemirror_domain::access::scope::{KnownTopics, Scope, ScopeFacts};
 use truemirror_domain::job_steps::{AclFacts, acl_step};
 use truemirror_domain::side::BySide;
+use truemirror_domain::sync_scope::{KnownTopics, Scope, ScopeFacts};
 use truemirror_domain::topics::read_fence::may_be_fence;
 use truemirror_kafka::admin::default_access::DefaultAccess;
 

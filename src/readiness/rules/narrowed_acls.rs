@@ -1,9 +1,9 @@
 //! The readiness rule for prefixed and wildcard ACLs that the sync replaces with literal ACLs.
-//! `domain::access::scope` decides which.
+//! `domain::sync_scope` decides which.
 
-use truemirror_domain::access::scope::Narrowed;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
+use truemirror_domain::sync_scope::Narrowed;
 
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};

@@ -1,12 +1,12 @@
-//! Reads the facts from which `domain::access::scope` decides which ACLs and quotas a mirror may
+//! Reads the facts from which `domain::sync_scope` decides which ACLs and quotas a mirror may
 //! change.
 
 use std::collections::BTreeSet;
 
 use truemirror_config::AclFilter;
 use truemirror_domain::access::acls::AclRule;
-use truemirror_domain::access::scope::{KnownTopics, Scope, ScopeFacts};
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::sync_scope::{KnownTopics, Scope, ScopeFacts};
 use truemirror_kafka::admin::acls::describe_acls;
 use truemirror_kafka::cluster::{Lane, Topics};
 

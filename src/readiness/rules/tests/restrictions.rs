@@ -63,7 +63,31 @@ fn a_failed_acl_sync_blocks_a_switch_only_if_an_application_would_lose_access() 
             },
             &["task sync-failed"],
         ),
+        (
+            "ACLs held back from a destination that looks open",
+            |scene| {
+                fail_acl_sync(scene);
+                scene.details.authorizers.destination = Seen::Is(Settings {
+                    without_acl: Decision::Allowed,
+                    ..Settings::default()
+                });
+            },
+            &["task sync-failed", "obstacle sync-failed"],
+        ),
     ];
+    assert_cases(before_the_acl_sync, status, cases);
+}
+
+#[test]
+fn a_wide_acl_that_becomes_literal_acls_is_a_note() {
+    let cases: &[Case] = &[(
+        "a wildcard that also covers another team's topic",
+        |scene| {
+            scene.set_acls(Source, "shop Read *, shop Read g:billing");
+            scene.set_acls(Destination, "hr Read audit");
+        },
+        &["note acls-narrowed"],
+    )];
     assert_cases(before_the_acl_sync, status, cases);
 }
 

@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
-use super::authorizer::{ANY_ENDING, Acls, EVERYBODY, allows};
-use super::own_principals::own_principals;
-use super::quotas::QuotaEntity;
+use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use crate::access::authorizer::{ANY_ENDING, Acls, EVERYBODY, allows};
+use crate::access::own_principals::own_principals;
+use crate::access::quotas::QuotaEntity;
 use crate::side::BySide;
 use crate::topics::desired::may_be_mirrored;
 use crate::topics::read_only::is_probe;
