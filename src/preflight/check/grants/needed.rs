@@ -437,7 +437,7 @@ mod tests {
             (
                 with("[mirror.quotas]\nsync = true\n"),
                 Current,
-                vec!["Alter AlterConfigs DescribeConfigs --cluster"],
+                vec!["Describe Alter AlterConfigs DescribeConfigs --cluster"],
             ),
             (
                 with("[mirror.policy]\non_divergence = \"recreate\"\nrescue = false\n"),
