@@ -5,9 +5,11 @@
 //! - `journey`: end-to-end failovers and failbacks with applications and an operator.
 //! - `situations`: scripted scenarios that check what the commands do and print.
 //! - `directions`: a model checker for which cluster is active when two mirror to each other.
+//! - `bystander`: an application that no mirror selects, and that truemirror must not affect.
 
 #![cfg(test)]
 
+mod bystander;
 mod chance;
 mod digest;
 mod directions;

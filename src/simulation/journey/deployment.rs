@@ -19,6 +19,7 @@ use truemirror_cli::operate::OperateError;
 use truemirror_config::Config;
 use truemirror_host::simulated::Output;
 use truemirror_metrics::Metrics;
+use truemirror_preflight::check::{GrantFlags, GrantOptions, Sites, check, grants};
 use truemirror_preflight::plan::plan;
 use truemirror_preflight::survey;
 use truemirror_readiness::Depth;
@@ -28,6 +29,9 @@ use crate::kafka::Kafka;
 use crate::network;
 
 pub(super) const STATE_PARTITIONS: i32 = 2;
+
+/// The name of the configuration file in messages.
+const FILE: &str = "journey.toml";
 
 /// Each deployment picks one of these as its `[mirror.groups]` settings. They all lower `max_wait`:
 /// with its default, the simulation would spend more than a minute each time that it waits for both
@@ -103,6 +107,10 @@ pub(super) struct Deployment {
     pub(super) fill_method: Option<&'static str>,
     /// Additional lines for the `[[mirror]]` table of the configuration file.
     pub(super) keys: String,
+    /// The value of `mirror.acls.include`.
+    pub(super) acls: Option<&'static str>,
+    /// The name of a team whose deployment has its own group and state topic.
+    pub(super) team: Option<&'static str>,
     pub(super) keep_deleted: Option<Duration>,
     /// The cluster that is active at the first start, if both directions of mirroring share one
     /// configuration file. It is the cluster that this file calls the source.
@@ -114,6 +122,8 @@ pub(super) struct Deployment {
     /// The index of the process that receives the next command. It is set when an error message has
     /// advised trying another process.
     next_listener: Rc<Cell<Option<usize>>>,
+    /// The output of the commands, until the checks take it.
+    pub(super) printed: Rc<RefCell<String>>,
 }
 
 impl Deployment {
@@ -136,12 +146,15 @@ impl Deployment {
             has_stopped_topics: false,
             fill_method: None,
             keys: String::new(),
+            acls: None,
+            team: None,
             keep_deleted: None,
             first_active: None,
             groups: one_of(&GROUP_KEYS),
             refresh_interval: one_of(&["2s", "5s", "5s", "30s"]),
             processes: (first_port..).take(count).map(Process::new).collect(),
             next_listener: Rc::default(),
+            printed: Rc::default(),
         }
     }
 
@@ -181,11 +194,24 @@ impl Deployment {
             .map(|time| format!("policy.keep_deleted = '{}s'", time.as_secs()))
             .unwrap_or_default();
 
+        let acls = self
+            .acls
+            .map(|include| format!("acls.include = {include}"))
+            .unwrap_or_default();
+        let team = self
+            .team
+            .map(|team| format!("group.id = 'truemirror-{team}'\nstate.topic = '__{team}_state'"))
+            .unwrap_or_default();
+        // Without ACLs, nothing tells whose quotas they are, and the setting covers all of them.
+        // The bystander's own mirror would sync those of its users.
+        let syncs_quotas = self.acls.is_some() && self.team.is_none();
+
         let text = format!(
             r#"
             listener.bind = "127.0.0.1:{port}"
             group.member_id = "process-{port}"
             state.partitions = {STATE_PARTITIONS}
+            {team}
 
             [destination]
             bootstrap_servers = {destination:?}
@@ -201,6 +227,8 @@ impl Deployment {
             topics.include = ["{include}"]
             topics.on_unselected = "keep"
             groups = {{ {groups} }}
+            quotas.sync = {syncs_quotas}
+            {acls}
             {fill}
             {keys}
             {keep_deleted}
@@ -210,7 +238,7 @@ impl Deployment {
         );
 
         let parse = |text: &String| {
-            Config::parse("journey.toml", text, None).unwrap_or_else(|errors| panic!("{errors}"))
+            Config::parse(FILE, text, None).unwrap_or_else(|errors| panic!("{errors}"))
         };
         let mut config =
             PARSED.with_borrow_mut(|parsed| parsed.entry(text).or_insert_with_key(parse).clone());
@@ -310,11 +338,26 @@ impl Deployment {
     /// Returns the rows of `truemirror plan --json`.
     pub(super) fn plan(&self) -> impl Future<Output = Vec<Value>> + use<> {
         let config = self.config(self.processes[0].port);
+        let printed = Rc::clone(&self.printed);
         async move {
             let plan = plan(&config, None).await.unwrap().json();
+            printed.borrow_mut().push_str(&plan);
             let mut plan: Value = serde_json::from_str(&plan).unwrap();
             serde_json::from_value(plan["rows"].take()).unwrap()
         }
+    }
+
+    /// Returns the output of `check --verbose`.
+    pub(super) fn check(&self) -> impl Future<Output = String> + use<> {
+        let sites = Sites::load(self.config(self.processes[0].port), FILE.as_ref()).unwrap();
+        async move { check(&sites, &GrantFlags::default()).await.to_string() }
+    }
+
+    /// Returns the script of `check --grants`.
+    pub(super) fn grants(&self) -> impl Future<Output = String> + use<> {
+        let config = self.config(self.processes[0].port);
+        let options = GrantOptions::new(&GrantFlags::default(), None);
+        async move { grants(&config, &options).await.script }
     }
 
     /// Returns the readiness reports (verdicts) that `status --json` prints when no process
@@ -333,6 +376,7 @@ impl Deployment {
     pub(super) fn command(&self, words: &str) -> impl Future<Output = Outcome> + use<> {
         let count = self.processes.len();
         let next = Rc::clone(&self.next_listener);
+        let printed = Rc::clone(&self.printed);
         let random = below(count);
         let place = next.take().unwrap_or(random) % count;
         let port = self.processes[place].port;
@@ -359,11 +403,13 @@ impl Deployment {
             let advises_other = error.contains("select one with --server");
             next.set(advises_other.then_some(place + 1));
 
+            let transcript = format!("{line}\n{output}{errors}{error}");
             if line.contains("describe") || line.contains("status") {
-                debug!("{line}\n{output}{errors}{error}");
+                debug!("{transcript}");
             } else {
-                info!("{line}\n{output}{errors}{error}");
+                info!("{transcript}");
             }
+            printed.borrow_mut().extend([&transcript, "\n"]);
             Outcome {
                 result,
                 output,

@@ -23,6 +23,7 @@
 //! | `runbook/remedies` | the operator who knows only `status` |
 //! | `world` | the events that happen at any moment |
 //! | `applications` | producers and consumer groups |
+//! | `shared_clusters` | the bystander, its own pair, and clusters that are open by default |
 //! | `pipeline` | applications that read one topic, write another, and purge their input |
 //! | `promises` | the comparison of a source and its copy |
 //! | `judge` | checks that what the commands print is true |
@@ -44,6 +45,7 @@ mod judge;
 mod pipeline;
 mod promises;
 mod runbook;
+mod shared_clusters;
 mod statements;
 mod story;
 mod true_loss;
@@ -100,7 +102,7 @@ const FILLS: [(&str, Cleaner); 8] = [
 
 async fn copy_old_sources(story: Story, seed: u64) -> FillsUsed {
     let (method, cleaner) = FILLS[usize::try_from(seed).unwrap() % FILLS.len()];
-    let world = World::with_fills(story, method, cleaner);
+    let world = World::with_fills(story, seed, method, cleaner);
     let without_end = join5(
         broker_faults::cause(&world),
         world.run_events(),
@@ -108,15 +110,18 @@ async fn copy_old_sources(story: Story, seed: u64) -> FillsUsed {
         fillers::watch(&world.clusters[0]),
         fillers::watch(&world.clusters[1]),
     );
-    tokio::select! {
+    let ways = tokio::select! {
         _ = without_end => panic!("the world has ended"),
         ways = Box::pin(Operator::copy_old_sources(&world)) => ways,
-    }
+    };
+    world.end().await;
+    ways
 }
 
-async fn copy_one_way(story: Story) -> FillsUsed {
+async fn copy_one_way(story: Story, seed: u64) -> FillsUsed {
     let world = World::with_fills(
         story,
+        seed,
         crate::chance::one_of(&["takeover", "control-records"]),
         Cleaner::Off,
     );
@@ -125,16 +130,18 @@ async fn copy_one_way(story: Story) -> FillsUsed {
         () = broker_faults::cause(&world) => {}
         () = Box::pin(Operator::copy_one_way(&world)) => {}
     }
+    world.end().await;
     FillsUsed::new()
 }
 
-async fn lose_source_of_pipeline(story: Story) -> FillsUsed {
-    let world = World::with_fills(story, "control-records", Cleaner::Off);
+async fn lose_source_of_pipeline(story: Story, seed: u64) -> FillsUsed {
+    let world = World::with_fills(story, seed, "control-records", Cleaner::Off);
     tokio::select! {
         () = world.run_events() => {}
         () = broker_faults::cause(&world) => {}
         () = Box::pin(Operator::lose_source_of_pipeline(&world)) => {}
     }
+    world.end().await;
     FillsUsed::new()
 }
 
@@ -152,19 +159,20 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<FillsUsed, String>) {
             return Box::pin(copy_old_sources(story.clone(), seed)).await;
         }
         if kind == Kind::OneWay {
-            return Box::pin(copy_one_way(story.clone())).await;
+            return Box::pin(copy_one_way(story.clone(), seed)).await;
         }
         if kind == Kind::LostWork {
-            return Box::pin(lose_source_of_pipeline(story.clone())).await;
+            return Box::pin(lose_source_of_pipeline(story.clone(), seed)).await;
         }
 
-        let world = World::new(story.clone(), kind != Kind::WaysBack);
+        let world = World::new(story.clone(), kind, seed);
         if kind == Kind::LivingCluster {
             tokio::select! {
                 () = world.run_events() => {}
                 () = broker_faults::cause(&world) => {}
                 () = Box::pin(Operator::leave_living_cluster(&world)) => {}
             }
+            world.end().await;
             return FillsUsed::new();
         }
         if kind == Kind::Churn {
@@ -173,6 +181,7 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<FillsUsed, String>) {
                 () = broker_faults::cause(&world) => {}
                 () = Box::pin(runbook::churn::pass_week(&world)) => {}
             }
+            world.end().await;
             return FillsUsed::new();
         }
         tokio::select! {
@@ -183,6 +192,7 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<FillsUsed, String>) {
             () = Box::pin(Operator::lose_paths(&world)), if kind == Kind::CutPaths => {}
             () = Box::pin(runbook::life::live(&world)), if kind == Kind::Life => {}
         }
+        world.end().await;
         FillsUsed::new()
     });
 

@@ -12,8 +12,10 @@ use truemirror_domain::state_topic::route::of_mirror;
 use truemirror_domain::types::{ProducerEpoch, TopicPartition};
 use truemirror_wire::records::Record;
 
+use super::Kind;
 use super::applications::{Applications, Numbers, number, numbers};
 use super::deployment::{Deployment, STATE_PARTITIONS, Settings};
+use super::shared_clusters::SharedClusters;
 use super::story::Story;
 use crate::chance::{below, chance, millis_below, offset_between, one_of};
 use crate::kafka::log::Log;
@@ -61,6 +63,7 @@ pub(super) struct World {
     /// those of the first mirror, and store their state in the same topic.
     pub(super) neighbour: Option<RefCell<Deployment>>,
     pub(super) applications: RefCell<Applications>,
+    shared: RefCell<SharedClusters>,
     pub(super) events: Cell<Events>,
     /// The applications may add topics and partitions.
     pub(super) may_grow: Cell<bool>,
@@ -73,9 +76,10 @@ pub(super) struct World {
 }
 
 impl World {
-    /// Creates a world with random settings. With `has_pair` there are exactly two clusters, and
-    /// their two mirrors are configured as each other's opposite direction.
-    pub(super) fn new(story: Story, has_pair: bool) -> Self {
+    /// Creates a world with random settings. Except for `WaysBack`, there are exactly two clusters,
+    /// and their two mirrors are configured as each other's opposite direction.
+    pub(super) fn new(story: Story, kind: Kind, seed: u64) -> Self {
+        let has_pair = kind != Kind::WaysBack;
         let has_third_cluster = !has_pair && chance(20);
         let names = &["a", "b", "c"][..if has_third_cluster { 3 } else { 2 }];
         let clusters: Vec<Kafka> = (9_092..)
@@ -85,7 +89,11 @@ impl World {
 
         let clock_behind_ms = if chance(5) { 7_200_000 } else { 0 };
         let loss_percent = if chance(20) { 0.5 } else { 0.0 };
-        let has_authorizer = has_pair && chance(85);
+        let has_authorizer = if has_pair {
+            chance(85) || [Kind::Life, Kind::Churn].contains(&kind)
+        } else {
+            seed % 3 == 1
+        };
         for cluster in &clusters {
             let mut state = cluster.state();
             if has_authorizer {
@@ -132,9 +140,11 @@ impl World {
             RefCell::new(neighbour)
         });
 
+        let mirrors = Vec::from_iter(mirrors);
         let world = Self {
             neighbour,
-            mirrors: mirrors.collect(),
+            shared: RefCell::new(SharedClusters::new(&clusters, &mirrors, seed)),
+            mirrors,
             applications: RefCell::new(Applications::new(clusters[0].clone())),
             clusters,
             // Events stay off until the operator has started the applications, because no topic
@@ -172,7 +182,12 @@ impl World {
 
     /// Creates two clusters whose mirrors use `method` to fill offsets that have no record.
     /// `cleaner` is the state of the second cluster's log cleaner.
-    pub(super) fn with_fills(story: Story, method: &'static str, cleaner: Cleaner) -> Self {
+    pub(super) fn with_fills(
+        story: Story,
+        seed: u64,
+        method: &'static str,
+        cleaner: Cleaner,
+    ) -> Self {
         let clusters = vec![
             Kafka::new("a", 9_092, one_of(&BROKERS)),
             Kafka::new("b", 9_093, one_of(&BROKERS)),
@@ -211,6 +226,7 @@ impl World {
         );
         Self {
             neighbour: None,
+            shared: RefCell::new(SharedClusters::new(&clusters, &mirrors, seed)),
             mirrors: mirrors.into(),
             applications: RefCell::new(Applications::new(clusters[0].clone())),
             clusters,
@@ -255,6 +271,8 @@ impl World {
             for mirror in self.mirrors.iter().chain(&self.neighbour) {
                 mirror.borrow_mut().supervise();
             }
+            self.assert_bystander_is_unharmed();
+            self.shared.borrow_mut().work();
             sleep(millis_below(300)).await;
 
             for cluster in &self.clusters {
@@ -271,6 +289,41 @@ impl World {
                 self.let_applications_work(events);
             }
         }
+    }
+
+    /// Checks the bystander's law on the clusters, and for all that was printed or logged.
+    fn assert_bystander_is_unharmed(&self) {
+        let mut shared = self.shared.borrow_mut();
+        for mirror in &self.mirrors {
+            shared.check_printed(&mirror.borrow().printed.take());
+        }
+        shared.assert_unharmed(&self.story);
+    }
+
+    /// Ends a journey with a last check of the bystander's law, which includes the grants that
+    /// `check` prints.
+    pub(super) async fn end(&self) {
+        self.assert_bystander_is_unharmed();
+        if !self.clusters[0].state().has_authorizer {
+            return;
+        }
+
+        // With several processes, `check` would try to reach their listeners on the real network.
+        let mut deployments = self.mirrors.iter().chain(&self.neighbour);
+        let can_check = deployments.all(|mirror| mirror.borrow().hosts().len() == 1);
+
+        for mirror in &self.mirrors {
+            let printing = mirror.borrow().grants();
+            let script = Box::pin(printing).await;
+            self.shared.borrow_mut().check_printed(&script);
+
+            if can_check {
+                let checking = mirror.borrow().check();
+                let report = Box::pin(checking).await;
+                self.shared.borrow_mut().check_printed(&report);
+            }
+        }
+        self.assert_bystander_is_unharmed();
     }
 
     /// Runs the cleaners forever on the logs whose configs call for it.
@@ -551,11 +604,30 @@ impl World {
 
     /// Makes a cluster lose all topics and groups. It keeps its cluster id.
     pub(super) fn wipe(&self, cluster: &Kafka) {
-        self.damage(cluster, |state| {
+        self.wipe_and(cluster, |_| {});
+    }
+
+    /// Replaces a cluster with a new one, which also has none of its ACLs.
+    pub(super) fn rebuild(&self, cluster: &Kafka, cluster_id: String) {
+        self.wipe_and(cluster, |state| {
+            state.cluster_id = cluster_id;
+            state.acls.clear();
+            state.add_authorizer();
+        });
+    }
+
+    fn wipe_and(&self, cluster: &Kafka, more: impl FnOnce(&mut State)) {
+        self.assert_bystander_is_unharmed();
+        let before = self.records();
+        self.shared.borrow_mut().restore_after(cluster, |state| {
             info!(cluster = state.name, "a cluster loses all of its data");
             state.topics.clear();
             state.groups.clear();
+            more(state);
         });
+        self.applications
+            .borrow_mut()
+            .expire(&before - &self.records());
     }
 }
 

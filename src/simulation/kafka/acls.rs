@@ -1,5 +1,8 @@
-//! The ACL requests and the authorizer of the in-memory Kafka cluster. It enforces only the ACLs
-//! that deny Write on a topic, and those that hide a topic or a group. Nobody is a superuser.
+//! The ACL requests and the authorizer of the in-memory Kafka cluster. Nobody is a superuser.
+//!
+//! A cluster that is open by default decides as Kafka does who may see and write a topic, and who
+//! may use a group. A closed cluster enforces only the ACLs that deny Write on a topic, and those
+//! that hide a topic or a group, so that a test need not grant everything else.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +20,14 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use tracing::info;
+use truemirror_domain::access::acls::ResourceType::{Cluster, Group, Topic};
 use truemirror_domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use truemirror_domain::access::authorizer::CLUSTER_NAME;
 use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::State;
+use super::authorizer::{Authorizer, Resource, allow, allow_prefix};
 
 /// The principal of all requests.
 pub(crate) const TRUEMIRROR: &str = "User:truemirror";
@@ -34,6 +40,13 @@ const ANY: i8 = 1;
 
 /// The controller rejects a request that would remove more ACLs.
 const MAX_RECORDS_PER_USER_OP: usize = 10_000;
+
+/// A bit for each `AclOperation`.
+pub(super) const ALL_OPERATIONS: i32 = 0x1ff8;
+
+fn access_to_all_topics() -> AclRule {
+    allow(TRUEMIRROR, Operation::All, (Topic, "*"))
+}
 
 fn rule(new: &AclCreation) -> AclRule {
     AclRule {
@@ -66,38 +79,30 @@ fn is_selected(rule: &AclRule, filter: &DeleteAclsFilter) -> bool {
 impl State {
     /// Turns the authorizer on, and adds the ACLs that truemirror and the applications need.
     pub(crate) fn add_authorizer(&mut self) {
-        let allow = |principal: &str, resource_type, name: &str, pattern_type| AclRule {
-            resource_type,
-            resource_name: name.into(),
-            pattern_type,
-            principal: principal.into(),
-            host: "*".into(),
-            operation: Operation::All,
-            permission: Permission::Allow,
-        };
-
         self.has_authorizer = true;
         self.acls.extend([
-            allow(
-                TRUEMIRROR,
-                ResourceType::Cluster,
-                "kafka-cluster",
-                PatternType::Literal,
-            ),
-            allow(TRUEMIRROR, ResourceType::Topic, "*", PatternType::Literal),
-            allow(
-                APPLICATIONS,
-                ResourceType::Topic,
-                "t",
-                PatternType::Prefixed,
-            ),
+            allow(TRUEMIRROR, Operation::All, (Cluster, CLUSTER_NAME)),
+            allow_prefix(APPLICATIONS, Operation::All, (Topic, "t")),
         ]);
+        self.acls.insert(if self.is_open {
+            allow_prefix(TRUEMIRROR, Operation::All, (Topic, "t"))
+        } else {
+            access_to_all_topics()
+        });
+    }
+
+    /// Makes the cluster open by default. truemirror gives up its ACL for all topics, which would
+    /// lock out all other clients.
+    pub(crate) fn open_by_default(&mut self) {
+        self.is_open = true;
+        self.acls.remove(&access_to_all_topics());
+        self.add_authorizer();
     }
 
     /// Denies truemirror all operations on a topic, so that it can neither list nor fetch the topic.
     pub(crate) fn hide(&mut self, topic: &str) {
         self.acls.insert(AclRule {
-            resource_type: ResourceType::Topic,
+            resource_type: Topic,
             resource_name: topic.into(),
             pattern_type: PatternType::Literal,
             principal: TRUEMIRROR.into(),
@@ -109,10 +114,40 @@ impl State {
 
     pub(super) fn is_hidden(&self, topic: &str) -> bool {
         self.denies(Operation::All, topic, TRUEMIRROR)
+            || self.locks_out(TRUEMIRROR, Operation::Describe, (Topic, topic))
     }
 
     pub(crate) fn denies_write(&self, topic: &str, principal: &str) -> bool {
         self.denies(Operation::Write, topic, principal)
+            || self.locks_out(principal, Operation::Write, (Topic, topic))
+    }
+
+    /// Authorizes a request of truemirror.
+    pub(super) fn authorize_group(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+        let is_hidden = operation == Operation::Describe && self.hides_group(id);
+        if is_hidden || self.locks_out(TRUEMIRROR, operation, (Group, id)) {
+            return Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
+        }
+        Ok(())
+    }
+
+    /// The bits of the operations that truemirror may perform on a resource.
+    pub(super) fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
+        let operations = Operation::ALL.iter();
+        let denied =
+            operations.filter(|operation| self.locks_out(TRUEMIRROR, **operation, resource));
+        denied.fold(ALL_OPERATIONS, |bits, operation| {
+            bits & !(1 << operation.number())
+        })
+    }
+
+    /// True if the cluster is open by default, and the ACLs of the resource keep the principal out.
+    fn locks_out(&self, principal: &str, operation: Operation, resource: Resource<'_>) -> bool {
+        let authorizer = Authorizer {
+            acls: &self.acls,
+            is_open: true,
+        };
+        self.is_open && !authorizer.allows(principal, operation, resource)
     }
 
     fn denies(&self, operation: Operation, topic: &str, principal: &str) -> bool {
@@ -123,10 +158,10 @@ impl State {
         })
     }
 
-    pub(super) fn hides_group(&self, group: &str) -> bool {
+    fn hides_group(&self, group: &str) -> bool {
         self.acls.iter().any(|rule| {
             (rule.permission, rule.operation) == (Permission::Deny, Operation::Describe)
-                && (rule.resource_type, &*rule.resource_name) == (ResourceType::Group, group)
+                && (rule.resource_type, &*rule.resource_name) == (Group, group)
                 && [TRUEMIRROR, "User:*"].contains(&&*rule.principal)
         })
     }

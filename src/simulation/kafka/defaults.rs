@@ -15,6 +15,9 @@ pub(crate) type Configs = BTreeMap<String, String>;
 pub(super) const OWN: i8 = 1;
 pub(super) const DEFAULT: i8 = 5;
 
+/// The operation of IncrementalAlterConfigs that sets a value.
+pub(super) const SET: i8 = 0;
+
 /// The default retention, as an operator writes it in `server.properties`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LogRetention {

@@ -20,6 +20,7 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, OffsetFetchResponse,
 };
 use tokio::time::Instant;
+use truemirror_domain::access::acls::{Operation, ResourceType};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_host::random::random;
 use truemirror_wire::api::admin::text;
@@ -27,7 +28,6 @@ use truemirror_wire::api::groups::*;
 use truemirror_wire::consumer_protocol::{ConsumerProtocolSubscription, encode};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::topics::ALL_OPERATIONS;
 use super::{Kafka, State};
 
 /// How often a waiting JoinGroup looks for members whose session has ended.
@@ -337,12 +337,12 @@ impl State {
         request: DescribeGroupsRequest,
     ) -> DescribeGroupsResponse {
         let groups = request.groups.into_iter().map(|id| {
-            if self.hides_group(id.as_str()) {
-                return DescribedGroup::default()
-                    .with_group_id(id)
-                    .with_error_code(ErrorCode::GROUP_AUTHORIZATION_FAILED.0);
+            if let Err(code) = self.authorize_group(Operation::Describe, &id) {
+                let denied = DescribedGroup::default().with_group_id(id);
+                return denied.with_error_code(code.0);
             }
 
+            let operations = self.authorized_operations((ResourceType::Group, &id));
             self.groups.get_mut(id.as_str()).map(Group::advance);
             let group = self.groups.get(id.as_str());
             let members = group.into_iter().flat_map(|group| {
@@ -371,7 +371,7 @@ impl State {
                 .with_group_state(group.map_or("Dead", Group::state).into())
                 .with_protocol_type(group.map_or("", |_| "consumer").into())
                 .with_members(members.collect())
-                .with_authorized_operations(ALL_OPERATIONS)
+                .with_authorized_operations(operations)
         });
         DescribeGroupsResponse::default().with_groups(groups.collect())
     }
@@ -388,9 +388,16 @@ impl State {
 
     pub(super) fn offset_fetch(&self, request: OffsetFetchRequest) -> OffsetFetchResponse {
         let groups = request.groups.into_iter().map(|requested| {
+            if let Err(code) = self.authorize_group(Operation::Describe, &requested.group_id) {
+                let denied = OffsetFetchResponseGroup::default().with_group_id(requested.group_id);
+                return denied.with_error_code(code.0);
+            }
+
             let group = self.groups.get(requested.group_id.as_str());
             let topics = group.iter().flat_map(|group| {
-                group.offsets.iter().map(|(partition, commit)| {
+                let offsets = group.offsets.iter();
+                let visible = offsets.filter(|(partition, _)| !self.is_hidden(&partition.topic));
+                visible.map(|(partition, commit)| {
                     let result = OffsetFetchResponsePartitions::default()
                         .with_partition_index(partition.partition);
                     let result = if request.require_stable && group.unstable.contains(partition) {
@@ -423,7 +430,8 @@ impl State {
 
                 let mut outcome = self
                     .partition(&partition.topic, partition.partition)
-                    .map(drop);
+                    .map(drop)
+                    .and_then(|()| self.authorize_group(Operation::Read, &request.group_id));
                 let group = self.group(&request.group_id);
                 if group.has_members() {
                     outcome = Err(ErrorCode::UNKNOWN_MEMBER_ID);

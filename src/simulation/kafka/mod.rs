@@ -5,14 +5,17 @@
 //! skip offsets.
 
 mod acls;
+mod authorizer;
 mod brokers;
 mod cleaner;
 mod controller;
 pub(crate) mod defaults;
 mod follower;
+mod group_configs;
 mod groups;
 pub(crate) mod log;
 mod partition;
+mod quotas;
 mod records;
 mod topics;
 mod transactions;
@@ -28,6 +31,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::access::quotas::Quotas;
 use truemirror_wire::api::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey,
 };
@@ -40,6 +44,7 @@ use truemirror_wire::frame::{RequestHeader, encode_response};
 use truemirror_wire::schema::Request;
 
 pub(crate) use self::acls::{APPLICATIONS, TRUEMIRROR};
+pub(crate) use self::authorizer::{Authorizer, Resource, allow, allow_prefix};
 pub(crate) use self::brokers::Faults;
 pub(crate) use self::cleaner::Cleaner;
 use self::controller::Guest;
@@ -95,6 +100,8 @@ pub(crate) struct State {
     pub(crate) stale_configs: BTreeSet<&'static str>,
     pub(crate) topics: BTreeMap<Arc<str>, Topic>,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
+    pub(crate) group_configs: BTreeMap<Arc<str>, Configs>,
+    pub(crate) quotas: Quotas,
     guest: Option<Guest>,
     /// How far the brokers' clock is behind that of the truemirror processes.
     pub(crate) clock_behind_ms: i64,
@@ -120,6 +127,8 @@ pub(crate) struct State {
     /// Topics that truemirror may not create.
     pub(crate) create_denied: BTreeSet<Arc<str>>,
     pub(crate) has_authorizer: bool,
+    /// The brokers have `allow.everyone.if.no.acl.found=true`.
+    pub(crate) is_open: bool,
     pub(crate) acls: BTreeSet<AclRule>,
     /// ACLs that the controller has, but that the brokers do not list yet.
     pub(crate) unshown_acls: BTreeSet<AclRule>,
@@ -145,8 +154,14 @@ impl State {
         truemirror_host::wall_clock_ms() - self.clock_behind_ms
     }
 
-    /// Produce v13 names topics only by ID. No Kafka version that can run without IDs supports it.
     fn supported(&self, mut api: ApiVersion) -> ApiVersion {
+        // truemirror never sends this version, but recognises brokers with group configs by it.
+        if api.api_key == admin::DescribeGroupsRequest::API_KEY {
+            api.max_version = 6;
+        }
+
+        // Produce v13 names topics only by ID. No Kafka version that can run without IDs supports
+        // it.
         if self.has_no_topic_ids && api.api_key == produce::ProduceRequest::API_KEY {
             api.max_version = 11;
         }
@@ -355,7 +370,9 @@ requests! {
         admin::MetadataRequest => metadata,
         admin::DescribeClusterRequest => describe_cluster,
         admin::DescribeConfigsRequest => describe_configs,
+        admin::ListConfigResourcesRequest => list_config_resources,
         admin::DescribeAclsRequest => describe_acls,
+        admin::DescribeClientQuotasRequest => describe_quotas,
         admin::DescribeUserScramCredentialsRequest => describe_scram_users,
         log_dirs::DescribeLogDirsRequest => describe_log_dirs,
         admin::DescribeGroupsRequest => describe_groups,
@@ -380,6 +397,7 @@ requests! {
         admin::IncrementalAlterConfigsRequest => alter_configs,
         admin::CreateAclsRequest => create_acls,
         admin::DeleteAclsRequest => delete_acls,
+        admin::AlterClientQuotasRequest => alter_quotas,
         admin::OffsetCommitRequest => offset_commit,
         admin::OffsetDeleteRequest => offset_delete,
         membership::LeaveGroupRequest => leave_group,

@@ -292,7 +292,7 @@ impl State {
         if self.denies_write(topic, TRUEMIRROR) || chance(self.faults.denied_batches) {
             return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         }
-        if self.has_applications && !topic.starts_with("__") && !is_rescue_topic(topic) {
+        if self.has_applications && topic.starts_with('t') && !is_rescue_topic(topic) {
             self.copied_into_use = Some(topic.into());
         }
 

@@ -18,6 +18,7 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
+use truemirror_domain::access::acls::ResourceType;
 use truemirror_domain::types::TopicId;
 use truemirror_host::random::random;
 use truemirror_wire::api::admin::text;
@@ -28,8 +29,10 @@ use truemirror_wire::api::log_dirs::{
 use truemirror_wire::error_code::ErrorCode;
 use uuid::Uuid;
 
+use super::acls::ALL_OPERATIONS;
 pub(crate) use super::defaults::Configs;
-use super::defaults::{DEFAULT, OWN, configs};
+use super::defaults::{DEFAULT, OWN, SET, configs};
+use super::group_configs::GROUP;
 use super::partition::{NO_LEADER, Partition};
 use super::{RecordRemoval, State, TRUEMIRROR};
 
@@ -37,13 +40,12 @@ use super::{RecordRemoval, State, TRUEMIRROR};
 const TOPIC: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 
-/// A bit for each `AclOperation`, and the bits of Write and Create.
-pub(super) const ALL_OPERATIONS: i32 = 0x1ff8;
+/// The bits of these `AclOperation`s.
 const WRITE: i32 = 1 << 4;
 const CREATE: i32 = 1 << 5;
 
-/// The operation of IncrementalAlterConfigs that sets a value.
-const SET: i8 = 0;
+/// The brokers list this setting if it is set, but never show its value.
+const OPEN_BY_DEFAULT: &str = "allow.everyone.if.no.acl.found";
 
 #[derive(Debug)]
 pub(crate) struct Topic {
@@ -208,12 +210,13 @@ impl State {
 
     /// The operations on a topic that truemirror is authorized for.
     fn authorized_operations_on(&self, topic: &str) -> i32 {
+        let operations = self.authorized_operations((ResourceType::Topic, topic));
         if self.create_denied.contains(topic) {
-            ALL_OPERATIONS & !CREATE
+            operations & !CREATE
         } else if self.denies_write(topic, TRUEMIRROR) {
-            ALL_OPERATIONS & !WRITE
+            operations & !WRITE
         } else {
-            ALL_OPERATIONS
+            operations
         }
     }
 
@@ -257,6 +260,9 @@ impl State {
         let none = Configs::new();
         let mut of_broker = broker_configs();
         of_broker.extend(self.cleaner_configs());
+        if self.is_open {
+            of_broker.insert(OPEN_BY_DEFAULT.into(), "true".into());
+        }
 
         let results = request.resources.into_iter().map(|resource| {
             let result = DescribeConfigsResult::default()
@@ -268,6 +274,7 @@ impl State {
                 (TOPIC, None) => {
                     return result.with_error_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
                 }
+                (GROUP, _) => return self.describe_group_configs(result),
                 (BROKER_RESOURCE, _) => (&none, &of_broker),
                 _ => (&none, &none),
             };
@@ -278,9 +285,12 @@ impl State {
             let requested = defaults.iter().filter(|(key, _)| is_requested(key));
             let configs = requested.map(|(key, default)| {
                 let synonyms = request.include_synonyms.then(|| self.synonyms(key, own));
+                let is_sensitive = key == OPEN_BY_DEFAULT;
+                let value = own.get(key).unwrap_or(default);
                 DescribeConfigsResourceResult::default()
                     .with_name(text(key))
-                    .with_value(Some(text(own.get(key).unwrap_or(default))))
+                    .with_is_sensitive(is_sensitive)
+                    .with_value((!is_sensitive).then(|| text(value)))
                     .with_config_source(if own.contains_key(key) { OWN } else { DEFAULT })
                     .with_synonyms(synonyms.unwrap_or_default())
             });
@@ -297,6 +307,10 @@ impl State {
             let mut keys = resource.configs.iter().map(|config| config.name.as_str());
             let changes_fixed_config = keys.clone().any(|key| self.fixed_configs.contains(key));
             let code = match self.topics.get_mut(resource.resource_name.as_str()) {
+                _ if resource.resource_type == GROUP => self
+                    .alter_group_configs(&resource, request.validate_only)
+                    .err()
+                    .unwrap_or_default(),
                 None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                 Some(_) if !keys.all(|key| self.defaults.contains_key(key)) => {
                     ErrorCode::INVALID_CONFIG

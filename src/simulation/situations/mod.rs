@@ -11,6 +11,7 @@
 mod accidents;
 mod acl_scope;
 mod approval;
+mod bystanders;
 mod commands;
 mod cut_off_process;
 mod damage;

@@ -5,6 +5,10 @@
 //! A *pair* is two mirrors in opposite directions. A *site* is a cluster and the truemirror process
 //! that writes to it.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
+
 use super::stage::{Host, Stage, produce};
 use crate::kafka::{Configs, Kafka};
 
@@ -221,6 +225,8 @@ pub(super) async fn lost_state_topic(stage: &mut Stage) {
 pub(super) async fn late_records(stage: &mut Stage) {
     start_mirror(stage, "").await;
     stage.operate(INTO_WEST, "switch --all --yes").await;
+    // The records arrive between two periodic checks, so that `finish` is the first to see them.
+    sleep(Duration::from_millis(2_500)).await;
     produce(&stage.east, "orders", 3);
 
     stage.record(INTO_WEST, "finish --yes").await;

@@ -19,9 +19,11 @@ use crate::chance::below;
 use crate::chance::chance;
 use crate::journey::statements::{self, Remedy};
 
-/// The extra settings of both mirrors: sync the readers' ACLs, and deny writes on the standby.
-pub(super) const KEYS: &str =
-    "acls.include = ['TOPIC;t.*;*;*;User:reader.*']\npolicy.fence_standby = true";
+/// The extra setting of both mirrors: deny writes on the standby.
+pub(super) const KEYS: &str = "policy.fence_standby = true";
+
+/// The ACLs that both mirrors sync at least.
+pub(super) const READER_ACLS: &str = "['TOPIC;t.*;*;*;User:reader.*']";
 
 /// A remedy must have helped after this time. It is longer than each `metadata_refresh_interval`.
 const HELPING_TIME: Duration = Duration::from_secs(45);

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use tokio::time::sleep;
 use tracing::info;
 use truemirror_cli::operate::OperateError;
+use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::topics::write_fence::is_denial;
 use truemirror_domain::types::TopicPartition;
 
@@ -22,6 +23,11 @@ use crate::journey::runbook::restart;
 use crate::journey::statements::{WAITING_STOP, has_stopped, left_read_only};
 use crate::kafka::{APPLICATIONS, Configs};
 use crate::network::{self, Cut};
+
+/// True for a denial on a mirrored topic. The bystander has denials of the same shape.
+fn is_fence(rule: &AclRule) -> bool {
+    is_denial(rule) && rule.resource_name.starts_with('t')
+}
 
 impl Life<'_> {
     /// Kills the main cluster and fails over. The other cluster may fail too before the first one
@@ -82,7 +88,7 @@ impl Life<'_> {
             .delete_topic(&self.world.clusters[side], "__mirror_state");
 
         let state = self.world.clusters[side].state();
-        let fences = state.acls.iter().filter(|rule| is_denial(rule));
+        let fences = state.acls.iter().filter(|rule| is_fence(rule));
         self.forgotten_fences.borrow_mut()[side].extend(fences.cloned());
     }
 
@@ -144,7 +150,7 @@ impl Life<'_> {
 
         info!(to, "an operator releases the copies by hand");
         self.world.clusters[to].change(|state| {
-            state.acls.retain(|rule| !is_denial(rule));
+            state.acls.retain(|rule| !is_fence(rule));
             for name in self.used.keys() {
                 state.topics.get_mut(*name).unwrap().configs = Configs::new();
             }

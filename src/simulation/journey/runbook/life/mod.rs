@@ -23,7 +23,7 @@ use truemirror_domain::topics::write_fence::denial;
 use truemirror_domain::types::{TopicId, TopicPartition};
 
 use super::Operator;
-use super::remedies::{Attempts, KEYS, Usage};
+use super::remedies::{Attempts, KEYS, READER_ACLS, Usage};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::applications::{Numbers, numbers};
 use crate::journey::judge::Judge;
@@ -99,10 +99,10 @@ pub(in crate::journey) async fn live(world: &World) {
     // so the first record is written before the processes start.
     let has_one_file = chance(50);
     let keep_deleted = chance(50).then_some(Duration::from_secs(20));
-    for (cluster, mirror) in world.clusters.iter().zip(&world.mirrors) {
-        cluster.state().add_authorizer();
+    for mirror in &world.mirrors {
         let mut mirror = mirror.borrow_mut();
         mirror.keys = KEYS.to_owned();
+        mirror.acls.get_or_insert(READER_ACLS);
         mirror.keep_deleted = keep_deleted;
         mirror.is_installed = has_one_file;
         mirror.first_active = has_one_file.then(|| world.clusters[0].bootstrap_servers().remove(0));
@@ -427,12 +427,8 @@ impl<'w> Life<'w> {
     async fn rebuild(&mut self, side: usize) {
         let cluster = &self.world.clusters[side];
         cluster.kill().await;
-        self.world.wipe(cluster);
-        cluster.change(|state| {
-            state.cluster_id = format!("{}{}", state.name, self.steps);
-            state.acls.clear();
-            state.add_authorizer();
-        });
+        let cluster_id = format!("{}{}", cluster.state().name, self.steps);
+        self.world.rebuild(cluster, cluster_id);
         self.world.mirrors[1 - side].borrow_mut().kill_all();
         cluster.start();
     }
