@@ -16,7 +16,7 @@ from verdicts import Claim, Verdict
 STARTED = time.monotonic()
 CLAIM_COLUMNS = ["Moment", "Tool", "The tool reports", "Records missing on the standby"]
 VERDICT_COLUMNS = ["Scenario", "Tool", "Records", *(name.replace("_", " ").capitalize() for name in Counts._fields),
-                   "Skipped with latest", "Verdict"]
+                   "Skipped with latest", "Bystander changes", "Verdict"]
 
 
 def progress(text: str) -> None:
@@ -52,10 +52,10 @@ class Chapter:
         progress(f"{moment}: {tool}: {text}")
 
     def add_result_without_counts(self, title: str, tool: str, result: str) -> None:
-        self.verdicts.append([title, tool, "", *("" for _ in Counts._fields), "", result])
+        self.verdicts.append([title, tool, "", *("" for _ in Counts._fields), "", "", result])
 
     def add_verdict(self, title: str, tool: str, verdict: Verdict) -> None:
-        counts = verdict.acknowledged, *verdict.counts, verdict.skipped_with_latest
+        counts = verdict.acknowledged, *verdict.counts, verdict.skipped_with_latest, verdict.bystander_changes
         self.verdicts.append([title, tool, *(f"{count:,}" for count in counts), str(verdict)])
         if verdict.broken_promises():
             self.tools_with_broken_promises.add(tool)

@@ -55,11 +55,16 @@ class Site:
     def admin(self, command: str, topic: str, *arguments: object) -> None:
         self.clients.call("admin", self.as_admin, command, topic, *arguments)
 
+    def change_acls(self, *arguments: str) -> None:
+        self.clients.call("kafka-acls.sh", "--bootstrap-server", self.cluster.servers, *arguments)
+
     def allow_applications(self, prefix: str) -> None:
-        acl = ["kafka-acls.sh", "--bootstrap-server", self.cluster.servers, "--add", "--allow-principal", "User:application",
-               "--resource-pattern-type", "prefixed", "--topic", prefix]
-        self.clients.call(*acl, "--operation", "Read", "--group", prefix)
-        self.clients.call(*acl, "--operation", "Write", "--transactional-id", prefix)
+        acl = ["--add", "--allow-principal", "User:application", "--resource-pattern-type", "prefixed", "--topic", prefix]
+        self.change_acls(*acl, "--operation", "Read", "--group", prefix)
+        self.change_acls(*acl, "--operation", "Write", "--transactional-id", prefix)
+
+    def is_up(self) -> bool:
+        return any(broker.poll() is None for broker in self.cluster.brokers)
 
     def leaders(self, topic: str) -> dict[int, int]:
         """The broker that leads each partition, or -1."""

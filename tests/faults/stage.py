@@ -6,9 +6,11 @@ The tools run at the same time on the same clusters, each with its own topics an
 import random
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from bystander import Bystander
 from copier import Copier
 from mirrormaker import MirrorMaker
 from programs import Programs
@@ -20,6 +22,9 @@ from verdicts import Claim, SourceData
 from workload import ORDERS_PER_SECOND, PARTITIONS, TIMEOUT, NotCaughtUp, Workload
 
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": "5000", "min.cleanable.dirty.ratio": "0.01"}
+SYNC_ACCESS = """acls.include = ["TOPIC", "GROUP", "TRANSACTIONAL_ID"]
+quotas.sync = true
+"""
 
 
 class Stage:
@@ -33,7 +38,8 @@ class Stage:
         self.east = self.active = Site("east", brokers, programs.kafka, clients, directory, disks=disks)
         self.west = self.standby = Site("west", brokers, programs.kafka, clients, directory, disks=disks)
 
-        self.truemirror = Truemirror(programs.truemirror, Workload("tm", clients, directory), self.east, self.west, directory)
+        self.truemirror = Truemirror(programs.truemirror, Workload("tm", clients, directory), self.east, self.west, directory,
+                                     SYNC_ACCESS)
         self.mirrormaker = MirrorMaker(programs.mirrormaker, Workload("mm", clients, directory), self.east, directory)
         self.trials: dict[Copier, Trial] = {copier: Trial(copier.workload) for copier in (self.truemirror, self.mirrormaker)}
         # The tools that have left the scenario, each with its result.
@@ -70,6 +76,7 @@ class Stage:
             site.cluster.wait()
             for workload in self.workloads:
                 site.allow_applications(workload.prefix)
+        self.bystander = Bystander(self.east, self.west)
         for site in self.east, self.west:
             self.truemirror.grant_permissions(site)
 
@@ -176,6 +183,7 @@ class Stage:
 
     def move_applications(self) -> None:
         self.active, self.standby = self.standby, self.active
+        self.check_bystander()
         self.start_applications()
         self.work(seconds=1)
 
@@ -213,12 +221,17 @@ class Stage:
 
     # The judge
 
+    def check_bystander(self) -> None:
+        self.bystander.check_and_work(site for site in (self.east, self.west) if site.is_up())
+
     def judge(self, title: str, source: SourceData) -> None:
         """Stops the applications, and counts on the cluster to which they have moved."""
         self.stop_applications()
+        self.check_bystander()
         for copier in self.truemirror, self.mirrormaker:
             if trial := self.trials.get(copier):
-                self.chapter.add_verdict(title, copier.name, trial.verdict(self.active.as_admin, copier.promises(source)))
+                verdict = trial.verdict(self.active.as_admin, copier.promises(source))
+                self.chapter.add_verdict(title, copier.name, replace(verdict, bystander_changes=self.bystander.foreign_changes))
             else:
                 self.chapter.add_result_without_counts(title, copier.name, self.dropouts[copier])
 

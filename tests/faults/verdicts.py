@@ -56,7 +56,7 @@ class Promises:
 def promises_of_truemirror(source: SourceData, has_failed_over: bool, replayed: int, resent: int = 0) -> Promises:
     # A replayed record gets a new offset, and the group processes it again. A replay warns that it cannot recognise a record that
     # the active cluster has from another attempt of its producer.
-    limits = {"duplicated": min(resent, replayed), "unexpected": 0, "skipped": 0, "other_offset": replayed}
+    limits = {"duplicated": min(resent, replayed), "unexpected": 0, "skipped": 0, "other_offset": replayed, "bystander_changes": 0}
     if source is not SourceData.GONE:
         limits["lost"] = 0
     if not has_failed_over:
@@ -85,9 +85,10 @@ class Verdict:
     loss_was_stated: bool
     has_understated: bool
     skipped_with_latest: int
+    bystander_changes: int = 0
 
     def broken_promises(self) -> list[str]:
-        counts = self.counts._asdict() | {"skipped_with_latest": self.skipped_with_latest}
+        counts = self.counts._asdict() | {"skipped_with_latest": self.skipped_with_latest, "bystander_changes": self.bystander_changes}
         broken = [name.replace("_", " ") for name, limit in self.promises.limits.items() if counts[name] > limit]
         if self.promises.states_its_loss and (self.has_understated or not self.loss_was_stated):
             broken.append("understated loss")
