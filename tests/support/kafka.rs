@@ -183,6 +183,8 @@ impl ClusterOptions {
 pub enum ConfigOf {
     /// A topic.
     Topic(String),
+    /// A group.
+    Group(String),
     /// The dynamic configs of one broker.
     Broker(i32),
     /// The dynamic defaults of all brokers.
@@ -657,7 +659,9 @@ impl KafkaCluster {
         poll_until("config shown everywhere", async || {
             let askable = match of {
                 ConfigOf::Broker(id) => vec![*id],
-                ConfigOf::Topic(_) | ConfigOf::AllBrokers => self.running_brokers(),
+                ConfigOf::Topic(_) | ConfigOf::Group(_) | ConfigOf::AllBrokers => {
+                    self.running_brokers()
+                }
             };
             for id in askable {
                 let shown = self.describe_config_of(id, of).await?;
@@ -705,7 +709,9 @@ impl KafkaCluster {
         poll_until("describe configs", async || {
             let broker = match of {
                 ConfigOf::Broker(id) => *id,
-                ConfigOf::Topic(_) | ConfigOf::AllBrokers => self.any_broker()?,
+                ConfigOf::Topic(_) | ConfigOf::Group(_) | ConfigOf::AllBrokers => {
+                    self.any_broker()?
+                }
             };
             self.describe_config_of(broker, of).await
         })
@@ -1167,10 +1173,11 @@ impl Drop for KafkaCluster {
 }
 
 impl ConfigOf {
-    /// Resource type and name of the protocol (`ConfigResource.Type`): 2 is a topic, 4 a broker.
+    /// Resource type and name of the protocol (`ConfigResource.Type`).
     fn resource(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (2, name.clone()),
+            Self::Group(name) => (32, name.clone()),
             Self::Broker(id) => (4, id.to_string()),
             Self::AllBrokers => (4, String::new()),
         }

@@ -57,7 +57,7 @@ pub(crate) async fn set_quota(
 }
 
 /// The quotas of a user or a client id.
-async fn quotas(cluster: &KafkaCluster, of: (&str, &str)) -> BTreeMap<String, f64> {
+pub(crate) async fn quotas(cluster: &KafkaCluster, of: (&str, &str)) -> BTreeMap<String, f64> {
     let exact = ComponentData::default()
         .with_entity_type(text(of.0))
         .with_match_type(0)

@@ -100,5 +100,6 @@ mod long {
 
         terminal.run(&page.step("drill")).await;
         page.finish();
+        pair.check_bystander().await;
     }
 }

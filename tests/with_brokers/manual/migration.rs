@@ -1,16 +1,18 @@
 //! Runs the commands in `docs/guide/migration.md` against real clusters. Three teams move from the
-//! cluster `old` to `new` in three waves, while the other teams keep working.
+//! cluster `old` to `new` in three waves, while the other teams keep working. A fourth team, the
+//! bystander, stays on both clusters.
 
 use std::collections::BTreeSet;
 
 use kafka_protocol::messages::{ListGroupsRequest, MetadataRequest};
 
+use super::bystander::{Access, PAYROLL, concerns_bystander};
 use super::page::{Page, Step};
 use super::secured_pair::Site;
 use super::team::{Application, Team};
 use super::terminal::{ACTION_NEEDED, CONFIG, READY, Terminal};
 use crate::eventually;
-use crate::security::acls::{DENY, all, create, delete, wait_rules};
+use crate::security::acls::{DENY, all, create, delete};
 use crate::support::kafka::ConfigOf;
 use crate::support::process::free_port;
 use crate::support::settings::Settings;
@@ -56,7 +58,12 @@ impl Migration {
     /// Starts both clusters, with all teams working on `old`.
     async fn start() -> Self {
         let users = TEAMS.map(|team| team.name);
-        let (old, new) = tokio::join!(Site::start("old", &users), Site::start("new", &users));
+        let (mut old, mut new) =
+            tokio::join!(Site::start("old", &users), Site::start("new", &users));
+        tokio::join!(
+            old.add_bystander(Access::OwnAcls),
+            new.add_bystander(Access::OwnAndTesterAcls)
+        );
         let mut terminal = Terminal::new(&old.kafka);
         old.add_to(&mut terminal).await;
         new.add_to(&mut terminal).await;
@@ -92,9 +99,21 @@ impl Migration {
         }
     }
 
+    fn exclude_bystander(&self) {
+        self.terminal.edit(CONFIG, |file| {
+            file.set_list("mirror.topics.exclude", &["__.*", PAYROLL])
+                .set("mirror.groups.exclude", PAYROLL)
+        });
+    }
+
+    async fn check_bystander(&mut self) {
+        tokio::join!(self.old.check_bystander(), self.new.check_bystander());
+    }
+
     async fn set_up(&mut self, page: &mut Page) {
         self.terminal.run(&page.step("init")).await;
         self.use_free_ports(CONFIG, "");
+        self.exclude_bystander();
         self.terminal.run(&page.step("--grants")).await;
 
         self.new
@@ -130,6 +149,7 @@ impl Migration {
         application
             .receives(application.team.topics[0], count)
             .await;
+        self.check_bystander().await;
     }
 
     async fn move_team_by(&mut self, wave: usize, step: &Step) {
@@ -167,6 +187,7 @@ impl Migration {
         for command in printed.lines().filter(|line| line.starts_with("kafka-")) {
             self.terminal.enter(command).await;
         }
+        self.check_bystander().await;
     }
 
     async fn assert_each_record_arrived_once(&mut self) {
@@ -190,8 +211,17 @@ impl Migration {
 
     async fn assert_only_applications_are_left(&self) {
         let (old, new) = (&self.old.kafka, &self.new.kafka);
-        wait_rules(new, &TEAMS.map(Team::acls).concat()).await;
-        let on_old = all(old).await;
+        let acls_of_teams = async |cluster| {
+            let mut acls = all(cluster).await;
+            acls.retain(|rule| !concerns_bystander(rule));
+            acls
+        };
+        eventually!(
+            "new has only the teams' ACLs",
+            [on_new = acls_of_teams(new).await],
+            on_new == BTreeSet::from_iter(TEAMS.map(Team::acls).concat())
+        );
+        let on_old = acls_of_teams(old).await;
         assert!(
             on_old.iter().all(|(.., permission)| *permission == DENY),
             "{on_old:?}"
@@ -208,13 +238,20 @@ impl Migration {
                 .iter()
                 .filter(|topic| !topic.is_internal)
                 .map(|topic| topic.name.as_ref().unwrap().as_str());
-            assert_eq!(BTreeSet::from_iter(names), topics().collect());
+            assert_eq!(
+                BTreeSet::from_iter(names),
+                topics().chain([PAYROLL]).collect()
+            );
 
             let groups = cluster.admin(4, &ListGroupsRequest::default()).await.groups;
             let names = groups.iter().map(|group| group.group_id.as_str());
             assert_eq!(
                 BTreeSet::from_iter(names),
-                TEAMS.map(|team| team.name).into()
+                TEAMS
+                    .iter()
+                    .map(|team| team.name)
+                    .chain([PAYROLL])
+                    .collect()
             );
         }
 
@@ -289,6 +326,7 @@ mod long {
             .await;
         migration.use_free_ports(CONFIG, "site.old.");
         migration.use_free_ports(CONFIG, "site.new.");
+        migration.exclude_bystander();
         let Migration {
             old, new, terminal, ..
         } = &mut migration;

@@ -1,6 +1,7 @@
 //! Follows the pages of the manual on real clusters, and compares the output that they show with
 //! the real output. With `UPDATE_GENERATED=1` the tests write the real output into the pages.
 
+mod bystander;
 mod daily_operations;
 mod migration;
 mod one_address;

@@ -5,6 +5,7 @@
 
 mod long {
     use crate::eventually;
+    use crate::manual::bystander::concerns_bystander;
     use crate::manual::pair::set_up;
     use crate::manual::secured_pair::{ORDERS, SecuredPair, Site};
     use crate::manual::terminal::{CONFIG, Terminal};
@@ -91,7 +92,8 @@ mod long {
             .enter("truemirror failover --to east --yes --json")
             .await;
         assert!(result.contains("\"epochs_not_raised\""), "{result}");
-        let rules = all(&east.kafka).await;
+        let mut rules = all(&east.kafka).await;
+        rules.retain(|rule| !concerns_bystander(rule));
         assert!(rules.iter().all(|rule| rule.6 != DENY), "{rules:?}");
         wait_until_followed(terminal, "east").await;
 
@@ -104,5 +106,6 @@ mod long {
         });
         wait_for_denied_readers(west, &[]).await;
         wait_until_followed(terminal, "east").await;
+        pair.check_bystander().await;
     }
 }

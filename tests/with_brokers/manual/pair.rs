@@ -17,17 +17,54 @@ async fn the_active_standby_guide_and_the_runbook_work_and_show_the_real_output(
 
     Box::pin(set_up(pair)).await;
     Box::pin(first_screen_of_the_readme(pair)).await;
+    pair.check_bystander().await;
     Box::pin(switch(pair)).await;
+    pair.check_bystander().await;
     Box::pin(fail_over(pair)).await;
+    pair.check_bystander().await;
     Box::pin(repair_and_switch_back(pair)).await;
+    pair.check_bystander().await;
     Box::pin(end_a_conflict(pair)).await;
+    pair.check_bystander().await;
     Box::pin(recover_a_failed_partition(pair)).await;
+    pair.check_bystander().await;
 
     pair.east.kill_truemirror();
     pair.west.kill_truemirror();
     Box::pin(move_the_state_topic(pair)).await;
     Box::pin(fail_over_by_hand(pair)).await;
     Box::pin(remove_a_fence(pair)).await;
+    pair.check_bystander().await;
+}
+
+mod long {
+    use super::*;
+    use crate::manual::bystander::Access;
+
+    /// The operator does not know that east is open by default, and pipes its grants into a shell.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_guide_locks_nobody_out_of_an_active_cluster_that_is_open_by_default() {
+        let pair = &mut SecuredPair::start_with(Access::OpenByDefault).await;
+        let mut page = Page::read("docs/guide/pair.md");
+        pair.terminal.enter(&page.step("init").command).await;
+        pair.use_free_ports();
+        pair.terminal.enter(&page.step("--grants").command).await;
+        pair.check_bystander().await;
+
+        let SecuredPair {
+            east,
+            west,
+            terminal,
+        } = pair;
+        west.start_truemirror(terminal, "truemirror run --site west");
+        east.start_truemirror(terminal, "truemirror run --site east");
+        terminal.wait_for("truemirror status").await;
+        terminal
+            .enter("truemirror switch --to west --fence --yes")
+            .await;
+        terminal.wait_for("truemirror status").await;
+        pair.check_bystander().await;
+    }
 }
 
 pub(super) async fn set_up(pair: &mut SecuredPair) {
@@ -53,6 +90,7 @@ pub(super) async fn set_up(pair: &mut SecuredPair) {
     terminal.run(&page.step("verify")).await;
     terminal.run(&page.step("drill")).await;
     page.finish();
+    pair.check_bystander().await;
 }
 
 /// The other commands of the README build the program, or are those of the guide.

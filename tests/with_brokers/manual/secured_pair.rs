@@ -3,6 +3,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use super::bystander::{Access, Bystander};
 use super::terminal::{CONFIG, Running, Terminal};
 use crate::security::acls::{ALLOW, LITERAL, TOPIC, WRITE, create, rule};
 use crate::support::kafka::{ClusterOptions, KafkaCluster};
@@ -19,6 +20,7 @@ pub(super) const CANARY: &str = "canary";
 pub(super) struct Site {
     name: &'static str,
     process: Option<Running>,
+    bystander: Option<Bystander>,
     pub(super) kafka: KafkaCluster,
 }
 
@@ -29,9 +31,27 @@ pub(super) struct SecuredPair {
 }
 
 impl SecuredPair {
-    /// east has both topics, which the user `app` may write.
+    /// east has both topics, which the user `app` may write. Both clusters have the bystander.
     pub(super) async fn start() -> Self {
-        let (east, west) = tokio::join!(Site::start("east", &[]), Site::start("west", &[]));
+        Self::start_with(Access::OwnAcls).await
+    }
+
+    /// `on_east` also decides whether east is open by default.
+    pub(super) async fn start_with(on_east: Access) -> Self {
+        let default_access = |options: ClusterOptions| {
+            if on_east == Access::OpenByDefault {
+                return options.with("allow.everyone.if.no.acl.found", "true");
+            }
+            options
+        };
+        let (mut east, mut west) = tokio::join!(
+            Site::start_with("east", &[], default_access),
+            Site::start("west", &[])
+        );
+        tokio::join!(
+            east.add_bystander(on_east),
+            west.add_bystander(Access::OwnAndTesterAcls)
+        );
 
         let mut terminal = Terminal::new(&east.kafka);
         east.add_to(&mut terminal).await;
@@ -47,6 +67,10 @@ impl SecuredPair {
             west,
             terminal,
         }
+    }
+
+    pub(super) async fn check_bystander(&mut self) {
+        tokio::join!(self.east.check_bystander(), self.west.check_bystander());
     }
 
     /// Replaces the ports in the file of `init`, which another program of this host may have.
@@ -98,8 +122,19 @@ impl Site {
         Self {
             name,
             process: None,
+            bystander: None,
             kafka: KafkaCluster::start(change(options)).await,
         }
+    }
+
+    pub(super) async fn add_bystander(&mut self, access: Access) {
+        self.bystander = Some(Box::pin(Bystander::move_in(&self.kafka, access)).await);
+    }
+
+    /// Fails if the bystander was affected since the last call, and lets it work.
+    pub(super) async fn check_bystander(&mut self) {
+        let bystander = self.bystander.as_mut().unwrap();
+        Box::pin(bystander.check_and_work(&self.kafka)).await;
     }
 
     /// Gives the terminal the address and the credentials of this cluster.
