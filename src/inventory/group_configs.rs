@@ -1,6 +1,6 @@
 //! Reads the group configs that a mirror syncs, for the sync job and for `plan`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub enum GroupConfigsError {
 /// its configs were `copied` earlier and must be removed.
 ///
 /// A group that reads none of the selected `topics` belongs to another application. It is left out
-/// too, unless the mirror selects all topics, or `groups` names the group.
+/// too, unless `groups` names it. A mirror of all topics also syncs a group that has not read yet.
 pub async fn synced_group_configs(
     source: &Cluster,
     groups: &NameFilter,
@@ -37,22 +37,20 @@ pub async fn synced_group_configs(
         copied.contains(group) || !values.as_ref().is_ok_and(|values| values.is_empty())
     });
 
-    if configs.is_empty() || topics.include.matches_all() || !groups.include.matches_all() {
+    if configs.is_empty() || !groups.include.matches_all() {
         return Ok(configs);
     }
 
     let has_configs = |group: &str| configs.contains_key(group);
     let listed = read_all_groups(source, &has_configs, timeout).await?;
-    let readers: BTreeSet<Arc<str>> = listed
-        .offsets
-        .into_iter()
-        .filter(|(_, offsets)| {
-            let mut partitions = offsets.iter().flat_map(|offsets| offsets.keys());
-            partitions.any(|partition| topics.matches(&partition.topic))
-        })
-        .map(|(group, _)| group)
-        .collect();
+    let offsets = BTreeMap::from_iter(listed.offsets);
 
-    configs.retain(|group, _| readers.contains(group));
+    configs.retain(|group, _| match offsets.get(group) {
+        Some(Ok(read)) if !read.is_empty() => read
+            .keys()
+            .any(|partition| topics.matches(&partition.topic)),
+        Some(Err(_)) => false,
+        Some(Ok(_)) | None => topics.include.matches_all(),
+    });
     Ok(configs)
 }
