@@ -71,9 +71,17 @@ impl StoppedPartition {
         // bound only if the copy is empty, or if the owner knew that the logs agree there, which it
         // shows by reporting an upper bound itself.
         let is_prefix = self.most_records.is_some() || self.end_offset == 0;
+
+        // Without a report, `end_offset` is from the history, which ends before an open transaction.
+        // The stop may have mirrored records of the tail, so none is certain to be missing.
+        let is_tail_missing = self.ending != Ending::Unreported;
         Self {
             source_end_offset: Some(tail.end_offset),
-            least_records: tail.records.least,
+            least_records: if is_tail_missing {
+                tail.records.least
+            } else {
+                0
+            },
             most_records: if is_prefix { tail.records.most } else { None },
             decided_records: tail.decided_records.unwrap_or(self.decided_records),
             open_transactions: self.open_transactions.max(tail.open_transactions),
@@ -296,6 +304,11 @@ mod tests {
             (
                 StoppedPartition::at(10, Ending::Unreported),
                 tail(10, 0),
+                "an unknown number of records (the process that owned a partition did not report)",
+            ),
+            (
+                StoppedPartition::at(10, Ending::Unreported),
+                tail(12, 1),
                 "an unknown number of records (the process that owned a partition did not report)",
             ),
             (
