@@ -99,6 +99,17 @@ impl<T: Copy + Ord> Marks<T> {
             .filter_map(|(name, behind)| Some((name, behind.oldest()?)))
     }
 
+    /// True if a partition holds back consumer offsets, and its oldest mark is not read yet.
+    pub fn has_unread_holder(&self) -> bool {
+        self.holders().any(|(name, _)| {
+            let oldest = self
+                .behind
+                .get(name)
+                .and_then(|behind| behind.marks.front());
+            oldest.is_some_and(|mark| mark.offset.is_none())
+        })
+    }
+
     /// The partitions whose copies may be missing output that belongs to an offset already synced.
     pub fn passed(&self) -> impl Iterator<Item = &TopicPartition> {
         let partitions = self.behind.iter();

@@ -10,6 +10,7 @@ use truemirror_domain::types::TopicPartition;
 use super::play;
 use super::stage::{Host, Stage, log_of, produce};
 use super::table::{INTO_WEST, configuration, start_mirror};
+use super::unmirrored::create;
 use crate::kafka::{Commit, State};
 
 /// A second process of the mirror into `west`.
@@ -52,6 +53,43 @@ fn the_final_offset_sync_waits_for_a_leader_election_on_the_destination() {
             let synced = stage.west.state().group("billing").offsets.clone();
             let offset = synced.get(&invoices).map(|commit| commit.offset);
             assert_eq!(offset, Some(10), "with {setting:?}");
+        });
+    }
+}
+
+#[test]
+fn the_final_offset_sync_is_not_held_back_by_a_topic_that_starts_during_the_failover() {
+    for backlog in [4, 6, 8, 12] {
+        play(async |stage| {
+            let selected = configuration(&stage.east, &stage.west)
+                .replace(r#""invoices"]"#, r#""invoices", "tickets"]"#);
+            stage.configure(INTO_WEST, &selected);
+            stage.start(INTO_WEST).await;
+
+            // The final sync of invoices waits for orders, and tickets starts meanwhile.
+            stage.east.state().short_fetches = 100;
+            stage.east.state().faults.fetch_time = Duration::from_millis(200);
+            sleep(Duration::from_secs(1)).await;
+            create(&stage.east, "tickets", 1, 1);
+
+            let invoices = TopicPartition::new("invoices", 0);
+            let last_commit = Commit {
+                offset: 10,
+                ..Commit::default()
+            };
+            stage.east.change(|state| {
+                let offsets = &mut state.group("billing").offsets;
+                offsets.insert(invoices.clone(), last_commit);
+            });
+            (0..backlog).for_each(|_| produce(&stage.east, "orders", 1));
+            stage
+                .expect(INTO_WEST, "failover --all --yes", 0, "stopping")
+                .await;
+            stage.settle().await;
+
+            let synced = stage.west.state().group("billing").offsets.clone();
+            let offset = synced.get(&invoices).map(|commit| commit.offset);
+            assert_eq!(offset, Some(10), "with a backlog of {backlog}");
         });
     }
 }

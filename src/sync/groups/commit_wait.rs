@@ -241,7 +241,7 @@ impl CommitWait {
         scope: &Scope,
         read_at: Instant,
     ) -> bool {
-        let has_marks = read_marks(context, &self.states, &mut self.marks).await;
+        let mut has_marks = read_marks(context, &self.states, &mut self.marks).await;
 
         let marks_read_at = Instant::now();
         let mut pause = FIRST_PAUSE;
@@ -255,6 +255,13 @@ impl CommitWait {
                 &mut self.marks,
             )
             .await;
+
+            // The marks of a halted partition are not read. If it has started or is being stopped
+            // by now, it would hold the offsets back although its copy may be complete.
+            if has_marks && has_ends && self.marks.has_unread_holder() {
+                has_marks = read_marks(context, &self.states, &mut self.marks).await;
+                continue;
+            }
 
             let waited = marks_read_at.elapsed() + pause;
             if !has_marks || !has_ends || waited > self.short_wait(scope, read_at) {
