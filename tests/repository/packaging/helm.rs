@@ -173,7 +173,7 @@ fn values_reach_the_program_and_the_pods() {
         {"type": "cluster"},
     ]);
     assert_eq!(resources, wanted);
-    let with_quotas = json!(["Alter", "AlterConfigs", "DescribeConfigs"]);
+    let with_quotas = json!(["Alter", "AlterConfigs", "Describe", "DescribeConfigs"]);
     assert_eq!(acls[0]["operations"], with_quotas);
 }
 

@@ -113,7 +113,7 @@ pub(crate) async fn create(cluster: &KafkaCluster, rules: &[Rule]) {
                 .with_permission_type(*permission)
         });
     let request = CreateAclsRequest::default().with_creations(creations.collect());
-    let answer = cluster.admin(3, &request).await;
+    let answer = cluster.admin(2, &request).await;
     let created = answer.results.iter().all(|result| result.error_code == 0);
     assert!(created, "{answer:?}");
     eventually!(
@@ -145,7 +145,7 @@ pub(crate) async fn delete(cluster: &KafkaCluster, rule: Option<&Rule>) {
             .with_permission_type(*permission),
     };
     let request = DeleteAclsRequest::default().with_filters(vec![filter]);
-    let answer = cluster.admin(3, &request).await;
+    let answer = cluster.admin(2, &request).await;
     assert_eq!(answer.filter_results[0].error_code, 0, "{answer:?}");
 }
 
@@ -159,7 +159,7 @@ pub(crate) async fn all(cluster: &KafkaCluster) -> BTreeSet<Rule> {
         .with_resource_name_filter(None)
         .with_principal_filter(None)
         .with_host_filter(None);
-    let answer = cluster.admin(3, &request).await;
+    let answer = cluster.admin(2, &request).await;
     assert_eq!(answer.error_code, 0, "{answer:?}");
     let mut found = BTreeSet::new();
     for resource in answer.resources {

@@ -9,7 +9,7 @@
 - {when: SourceGroupConfigs, resource: Groups, source: [DescribeConfigs], destination: []}
 - {when: GroupConfigs, resource: Groups, source: [], destination: [AlterConfigs, DescribeConfigs]}
 - {when: Acls, resource: Cluster, source: [], destination: [Alter]}
-- {when: Quotas, resource: Cluster, source: [DescribeConfigs], destination: [AlterConfigs]}
+- {when: Quotas, resource: Cluster, source: [DescribeConfigs], destination: [Describe, AlterConfigs]}
 - {when: CarriedCommits, resource: Originals, source: [], destination: [Read]}
 - {when: Pair, resource: Groups, source: [], destination: [Delete]}
 - {when: SharedAddress, resource: Cluster, source: [IdempotentWrite], destination: [Alter]}
