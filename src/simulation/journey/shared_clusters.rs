@@ -133,7 +133,11 @@ impl SharedClusters {
 /// The ACLs with which the mirrored applications and truemirror have the same access on open and
 /// on closed clusters.
 fn acls_beside_open_clusters(bystander_has_pair: bool) -> Vec<AclRule> {
-    let mut acls = vec![allow_prefix(TRUEMIRROR, All, (Topic, "t"))];
+    let mut acls = vec![
+        allow_prefix(TRUEMIRROR, All, (Topic, "t")),
+        // A mirror reads the offsets of all groups by default.
+        allow(TRUEMIRROR, All, (Group, PAYROLL)),
+    ];
     for principal in [APPLICATIONS, TRUEMIRROR] {
         acls.extend(GROUPS.map(|group| allow(principal, All, (Group, group))));
         acls.push(allow_prefix(principal, All, (Group, "t")));
