@@ -44,6 +44,7 @@ mod stop;
 mod takeovers;
 #[cfg(test)]
 mod tests;
+mod throttles;
 mod timed_cluster;
 
 use std::pin::pin;
@@ -56,6 +57,7 @@ use tracing::warn;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::append::{AppendMachine, Effect, EndRead, PRODUCER_EXPIRATION};
 use truemirror_domain::partition::{Event, State};
+use truemirror_domain::side::BySide;
 use truemirror_domain::side::Side;
 
 use self::append::{Appenders, Markers, OverlappedMarkers, Reads, StuckWatermarks};
@@ -879,6 +881,10 @@ impl Mirror {
                 .fetchers
                 .rate_limit_reason()
                 .or_else(|| self.appenders.rate_limit_reason()),
+            throttling: BySide {
+                source: self.fetchers.throttles().brokers(),
+                destination: self.appenders.throttles().brokers(),
+            },
             backing_off: self.appenders.backing_off(),
             round_trips: self.fetchers.round_trips(),
         }

@@ -94,6 +94,7 @@ codes! {
     SyncFailed = "sync-failed",
     SwitchRuns = "switch-runs",
     SlowTransactions = "slow-transactions",
+    Throttled = "throttled",
     MisplacedAppend = "misplaced-append",
     UnconfirmedOffsets = "unconfirmed-offsets",
     PrefixChanged = "prefix-changed",

@@ -168,6 +168,7 @@ impl Code {
                 on_page: OnPage::SlowFill,
                 ..usual
             },
+            Self::Throttled => usual,
 
             // Findings about clusters and processes.
             Self::ClusterSilent => Rules {

@@ -3,6 +3,7 @@
 //! backlog. This file manages the connection and that order; `produce` builds the requests.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use tracing::debug;
 use truemirror_config::Acks;
@@ -39,6 +40,8 @@ pub(super) struct ProduceLane {
     /// is appended first, because its memory is freed only after its last batch.
     backlogs: BTreeSet<(u64, PartitionKey)>,
     back_off: LaneBackOff,
+    /// The connection's throttle time that `take_throttled` has already returned.
+    throttled: Duration,
 }
 
 impl ProduceLane {
@@ -53,6 +56,7 @@ impl ProduceLane {
             listed: VecDeque::new(),
             backlogs: BTreeSet::new(),
             back_off: LaneBackOff::default(),
+            throttled: Duration::ZERO,
         }
     }
 
@@ -129,6 +133,13 @@ impl ProduceLane {
         self.in_flight < DEPTH && !(is_for_holes && self.replicating > 0)
     }
 
+    /// The throttle time that the broker has imposed since the last call.
+    pub(super) fn take_throttled(&mut self) -> Duration {
+        let connection = self.connection.as_ref();
+        let total = connection.map_or(Duration::ZERO, |connection| connection.throttling().total);
+        total.saturating_sub(std::mem::replace(&mut self.throttled, total))
+    }
+
     pub(super) fn is_throttled(&self) -> bool {
         let connection = self.connection.as_ref();
         connection.is_some_and(|connection| connection.throttled_until().is_some())
@@ -170,6 +181,7 @@ impl ProduceLane {
                     cx.count(&cx.parts.metrics.reconnects, "destination");
                 }
                 self.back_off.connected(connection);
+                self.throttled = connection.throttling().total;
             }
             Err(error) => {
                 debug!(

@@ -21,6 +21,7 @@ mod stuck_watermarks;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::throttles::Throttles;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use truemirror_config::Acks;
@@ -51,6 +52,7 @@ use super::response::{BatchOutcome, Joined, OthersResponse, Produced, SentBatch}
 #[derive(Debug)]
 pub(super) struct Appenders {
     lanes: FxHashMap<LaneKey, ProduceLane>,
+    throttles: Throttles,
     /// Lanes that may have a request to send.
     due: BTreeSet<LaneKey>,
     rate_limit: RateLimit,
@@ -63,6 +65,7 @@ impl Appenders {
     pub(super) fn new(cx: &Context) -> Self {
         Self {
             lanes: FxHashMap::default(),
+            throttles: Throttles::new(Side::Destination),
             due: BTreeSet::new(),
             rate_limit: RateLimit::new(
                 Side::Destination,
@@ -99,6 +102,10 @@ impl Appenders {
 
     pub(super) fn rate_limit_reason(&self) -> Option<String> {
         self.rate_limit.reason()
+    }
+
+    pub(super) const fn throttles(&self) -> &Throttles {
+        &self.throttles
     }
 
     /// The lanes that currently slow down catch-up, to protect the broker's other producers.
@@ -237,6 +244,8 @@ impl Appenders {
         let metrics = &cx.parts.metrics;
         if let Some(lane) = self.lanes.get_mut(&produced.lane) {
             lane.ended(&produced);
+            self.throttles
+                .count(produced.lane.broker, lane.take_throttled(), cx);
             if produced.backlog_bytes > 0 {
                 let broker = produced.lane.broker;
                 let producers = other_producers::search(&mut self.others, broker, cx, effects);

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::throttles::Throttles;
 use tokio::time::Instant;
 use tracing::debug;
 use truemirror_domain::error_chain::chain;
@@ -62,6 +63,7 @@ pub(super) struct Fetchers {
     due: BTreeSet<FetcherKey>,
     last_lane: u16,
     rate_limit: RateLimit,
+    throttles: Throttles,
     recoder: Recoder,
 }
 
@@ -70,6 +72,8 @@ pub(super) struct Fetchers {
 pub(super) struct FetchedRecords {
     key: FetcherKey,
     is_poll: bool,
+    /// A broker sends no batches in a response that exceeds the quota.
+    is_throttled: bool,
     requested: Vec<Requested>,
     took: Duration,
     outcome: FetchOutcome,
@@ -120,6 +124,7 @@ impl Fetchers {
             by_key: BTreeMap::new(),
             due: BTreeSet::new(),
             last_lane: 0,
+            throttles: Throttles::new(Side::Source),
             recoder: Recoder::default(),
             rate_limit: RateLimit::new(Side::Source, cx.parts.config.fetch.max_bytes_per_second),
         }
@@ -208,6 +213,10 @@ impl Fetchers {
 
     pub(super) fn rate_limit_reason(&self) -> Option<String> {
         self.rate_limit.reason()
+    }
+
+    pub(super) const fn throttles(&self) -> &Throttles {
+        &self.throttles
     }
 
     /// The fetchers whose catch-up is limited by network latency, with their round-trip times.
@@ -365,12 +374,7 @@ impl Fetchers {
 
         let metrics = &cx.parts.metrics;
         let throttled = fetcher.take_throttled();
-        if !throttled.is_zero() {
-            let seconds = metrics
-                .throttle_seconds
-                .with_label_values(&[&*cx.name, "source"]);
-            seconds.inc_by(throttled.as_secs_f64());
-        }
+        self.throttles.count(key.source, throttled, cx);
 
         let state = self.by_key.get_mut(&key)?;
         state
@@ -393,6 +397,7 @@ impl Fetchers {
                 Some(FetchedRecords {
                     key,
                     is_poll,
+                    is_throttled: !throttled.is_zero(),
                     requested,
                     took,
                     frame_bytes: received_bytes.max(outcome.record_bytes),
@@ -442,6 +447,7 @@ impl Fetchers {
         let FetchedRecords {
             key,
             is_poll,
+            is_throttled,
             requested,
             took,
             outcome,
@@ -487,7 +493,7 @@ impl Fetchers {
         } else {
             backlog.end_fetch(requested, partitions)
         };
-        for entry in &polled {
+        for entry in polled.iter().filter(|_| !is_throttled) {
             if let Some(partition) = partitions.get_mut(entry.key) {
                 records::check_progress(partition, entry.offset, cx, effects);
             }

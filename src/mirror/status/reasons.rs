@@ -16,10 +16,12 @@ use truemirror_domain::failback::history::behind_stop;
 use truemirror_domain::fill::progress;
 use truemirror_domain::partition::{Failure, Gate, State};
 use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::PartitionStatus;
 use truemirror_domain::throughput::memory_need::memory_need;
 use truemirror_domain::topics::read_only::LIFTING;
+use truemirror_domain::types::BrokerId;
 use truemirror_takeover::stuck_watermarks::StuckWatermark;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::reason_text;
@@ -39,6 +41,8 @@ const EXPLAINED_LAG: Duration = Duration::from_secs(60);
 pub(crate) struct Limits {
     /// The explanation to show if `max_bytes_per_second` is delaying requests.
     pub(crate) rate: Option<String>,
+    /// The brokers whose client quota is throttling the mirror.
+    pub(crate) throttling: BySide<BTreeSet<BrokerId>>,
     pub(crate) backing_off: BTreeSet<LaneKey>,
     /// The round-trip times of the fetchers whose catch-up is limited by network latency.
     pub(crate) round_trips: BTreeMap<FetcherKey, Duration>,
@@ -219,6 +223,9 @@ fn loss_or_lag_cause(
     if !lags {
         return None;
     }
+    if let Some(quota) = quota(partition, limits, cx) {
+        return Some(quota);
+    }
     if let Some(rate_limit) = &limits.rate {
         return Some(Reason::without_code(rate_limit));
     }
@@ -228,6 +235,30 @@ fn loss_or_lag_cause(
             .or_else(|| distant_source(partition, limits, now, cx))
             .or_else(|| slow_side(partition, now, cx));
         facts.map(Reason::without_code)
+    })
+}
+
+/// The reason if a leader of the partition is throttling the mirror. The destination comes first,
+/// because it also holds back the fetches.
+fn quota(partition: &Partition, limits: &Limits, cx: &Context) -> Option<Reason> {
+    let leaders = [
+        (
+            &cx.parts.destination,
+            partition.destination().broker(),
+            "producer_byte_rate",
+        ),
+        (
+            &cx.parts.source,
+            partition.source().broker(),
+            "consumer_byte_rate",
+        ),
+    ];
+    leaders.into_iter().find_map(|(cluster, leader, rate)| {
+        let broker = leader.filter(|broker| limits.throttling[cluster.side()].contains(broker))?;
+        let name = cluster.name();
+        let facts = format!("a quota on {name} is throttling truemirror at broker {broker}");
+        let remedy = format!("raise {rate} or request_percentage for its user or client ID there");
+        Some(Reason::new(Code::Throttled, facts).with_remedy(remedy))
     })
 }
 
