@@ -15,6 +15,8 @@ use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::authorizer::{Acls, Decision, Settings};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::seen::{Readings, Seen, Unread};
+use truemirror_domain::types::TopicPartition;
+use truemirror_host::wall_clock_ms;
 use truemirror_kafka::admin::broker_settings::broker_settings;
 use truemirror_kafka::admin::default_access::{AccessProbe, DefaultAccess};
 use truemirror_kafka::admin::permissions::{Visibility, visibility};
@@ -22,6 +24,7 @@ use truemirror_kafka::admin::{Configs, describe_some_configs};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::consumer_groups::listing::hidden_scopes;
 use truemirror_kafka::membership::described::describe_members;
+use truemirror_kafka::offsets::transactions::{producers, recent_producers};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::access::{read_access, read_acls};
@@ -235,6 +238,22 @@ impl ClusterReader<'_> {
     /// All ACLs; `None` without an authorizer. `Unread::Blocked` if truemirror may not list them.
     pub(crate) async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, Unread> {
         self.in_time(read_acls(self.cluster)).await?
+    }
+
+    /// Returns, for each producer that has written to these partitions within the last hour, its
+    /// topics among them. Only idempotent and transactional producers have an ID that shows this.
+    pub async fn topics_of_producers(
+        &self,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<Vec<BTreeSet<Arc<str>>>, Unread> {
+        const RECENT_MS: i64 = 3_600_000;
+
+        let reading = producers(self.cluster, &partitions, self.request_timeout());
+        let states = self.read("its producers", reading).await?;
+
+        let since_ms = wall_clock_ms().saturating_sub(RECENT_MS);
+        let recent = recent_producers(states, since_ms).into_values();
+        Ok(recent.map(|producer| producer.topics).collect())
     }
 
     /// The settings of one broker.

@@ -16,10 +16,13 @@ pub struct Applications {
     /// The selected groups that read one of `topics`.
     pub groups: Vec<Group>,
     /// Sets of two or more topics that should move to the other cluster together, because the same
-    /// groups consume them.
+    /// groups consume them, or the same producers write to them.
     pub sets: Vec<Vec<String>>,
     /// Why the list of groups may be incomplete.
     pub errors: Vec<String>,
+    /// Why `sets` may lack the topics that a producer ties together.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub producer_errors: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

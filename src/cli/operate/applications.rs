@@ -77,6 +77,11 @@ fn text(applications: &Applications) -> String {
             .iter()
             .map(|error| format!("WARNING: groups may be missing: {error}")),
     );
+    parts.extend(
+        applications.producer_errors.iter().map(|error| {
+            format!("WARNING: ask each team which topics it writes to, because {error}")
+        }),
+    );
     parts.join("\n\n") + "\n"
 }
 

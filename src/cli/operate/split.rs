@@ -31,7 +31,11 @@ pub(super) fn warning(
     let stays = |name: &&str| !moving.contains(name) && !moved.contains(name);
 
     let mut lines = Vec::new();
-    for error in &applications.errors {
+    for error in applications
+        .errors
+        .iter()
+        .chain(&applications.producer_errors)
+    {
         lines.push(unknown(error));
     }
     for group in &applications.groups {

@@ -1,5 +1,5 @@
 //! Finds the topics that should move together in a migration: those that one consumer group reads,
-//! and the internal topics of one Kafka Streams application.
+//! those that one producer writes, and the internal topics of one Kafka Streams application.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,16 +12,21 @@ type Names = BTreeSet<Arc<str>>;
 const GENERATED_NAMES: [&str; 2] = ["-KSTREAM-", "-KTABLE-"];
 
 /// Divides `topics` into sets, in the order of their first topics. `groups` has the topics that
-/// each group reads.
-pub fn topic_sets(topics: &Names, groups: &BTreeMap<Arc<str>, Names>) -> Vec<Names> {
-    let mut by_application = topics_by_application(topics, groups);
-    let mut users: BTreeMap<Arc<str>, Names> = BTreeMap::new();
+/// each group reads, and `producers` those that each producer writes.
+pub fn topic_sets(
+    topics: &Names,
+    groups: &BTreeMap<Arc<str>, Names>,
+    producers: impl IntoIterator<Item = Names>,
+) -> Vec<Names> {
+    let applications = topics_by_application(topics, groups).into_values();
+    let mut by_application: BTreeMap<usize, Names> =
+        applications.chain(producers).enumerate().collect();
+
+    let mut users: BTreeMap<Arc<str>, Vec<usize>> = BTreeMap::new();
     for (application, used) in &by_application {
         for topic in used {
-            users
-                .entry(Arc::clone(topic))
-                .or_default()
-                .insert(Arc::clone(application));
+            let of_topic = users.entry(Arc::clone(topic)).or_default();
+            of_topic.push(*application);
         }
     }
 
@@ -88,7 +93,7 @@ mod tests {
             .iter()
             .map(|(group, read)| (Arc::from(*group), names(read)));
 
-        let sets = topic_sets(&names(topics), &groups.collect());
+        let sets = topic_sets(&names(topics), &groups.collect(), []);
         sets.into_iter()
             .map(|set| Vec::from_iter(set).join(" "))
             .collect()
@@ -100,6 +105,15 @@ mod tests {
             sets("a b c d", &[("one", "a d"), ("two", "d b")]),
             ["a b d", "c"]
         );
+    }
+
+    #[test]
+    fn a_producer_ties_its_topics_to_those_of_a_group() {
+        let names = |text: &str| text.split(' ').map(Arc::from).collect::<Names>();
+        let groups = BTreeMap::from([("billing".into(), names("a b"))]);
+
+        let sets = topic_sets(&names("a b c d"), &groups, [names("b c")]);
+        assert_eq!(sets, [names("a b c"), names("d")]);
     }
 
     #[test]

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use tokio::time::sleep;
-use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::names::abridged;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::types::TopicPartition;
@@ -29,13 +28,6 @@ const WATCH_TIME: Duration = Duration::from_secs(1);
 
 /// A producer counts as active for this long after the timestamp of its last record.
 const RECENT_MS: i64 = 60_000;
-
-/// What one producer has recently done in the topics of a switch.
-#[derive(Default)]
-struct ProducerActivity {
-    topics: BTreeSet<Arc<str>>,
-    has_open_transaction: bool,
-}
 
 fn in_words(topics: &BTreeSet<Arc<str>>) -> String {
     let names: Vec<&str> = topics.iter().map(|name| &**name).collect();
@@ -196,22 +188,7 @@ fn producer_lines(
 ) -> Vec<String> {
     let since_ms = now_ms.saturating_sub(RECENT_MS);
 
-    let mut producers: BTreeMap<i64, ProducerActivity> = BTreeMap::new();
-    for (partition, states) in states_by_partition {
-        // Skip truemirror's own producer IDs. They are left from the time when this cluster was the
-        // standby, and a mirror wrote to it.
-        for state in states
-            .iter()
-            .filter(|state| !is_of_truemirror(state.producer_id))
-        {
-            let has_open_transaction = state.current_txn_start_offset >= 0;
-            if has_open_transaction || state.last_timestamp >= since_ms {
-                let activity = producers.entry(state.producer_id.0).or_default();
-                activity.topics.insert(Arc::clone(&partition.topic));
-                activity.has_open_transaction |= has_open_transaction;
-            }
-        }
-    }
+    let producers = transactions::recent_producers(states_by_partition, since_ms);
 
     let lines = producers.into_iter().map(|(id, activity)| {
         let does = if activity.has_open_transaction {

@@ -3,7 +3,7 @@
 //! an open transaction has added, and to which the coordinator will still write a commit or abort
 //! marker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use futures::future::join_all;
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, ListTransactionsRequest, ProducerId as Id,
 };
+use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::transactions::{PendingMarker, UndecidedRecords};
 use truemirror_domain::side::Side;
@@ -221,6 +222,37 @@ pub async fn producers(
         }),
         None => Ok(producers),
     }
+}
+
+/// What one producer has recently done.
+#[derive(Debug, Default)]
+pub struct ProducerActivity {
+    pub topics: BTreeSet<Arc<str>>,
+    pub has_open_transaction: bool,
+}
+
+/// The producers that have an open transaction, or a record with a timestamp from `since_ms` on.
+pub fn recent_producers(
+    states_by_partition: BTreeMap<TopicPartition, Vec<ProducerState>>,
+    since_ms: i64,
+) -> BTreeMap<i64, ProducerActivity> {
+    let mut producers: BTreeMap<i64, ProducerActivity> = BTreeMap::new();
+    for (partition, states) in states_by_partition {
+        // Skip truemirror's own producer IDs. They are left from the time when this cluster was the
+        // standby, and a mirror wrote to it.
+        for state in states
+            .iter()
+            .filter(|state| !is_of_truemirror(state.producer_id))
+        {
+            let has_open_transaction = state.current_txn_start_offset >= 0;
+            if has_open_transaction || state.last_timestamp >= since_ms {
+                let activity = producers.entry(state.producer_id.0).or_default();
+                activity.topics.insert(Arc::clone(&partition.topic));
+                activity.has_open_transaction |= has_open_transaction;
+            }
+        }
+    }
+    producers
 }
 
 /// The transactions that have records in these partitions, and no marker yet.

@@ -31,6 +31,8 @@ pub(crate) struct Details {
     /// since the check took its snapshot of truemirror's state topic.
     pub(crate) outdated_topics: TopicNames,
     pub(crate) groups: BySide<Groups>,
+    /// For each recent producer, the active topics of the cluster that it has written to.
+    pub(crate) producers: BySide<Seen<Vec<TopicNames>>>,
     /// The log start offset and high watermark of each partition on the destination.
     pub(crate) copies: Readings<TopicPartition, RangeInclusive<i64>>,
     /// The offsets of each partition on the source.
@@ -63,6 +65,10 @@ impl Details {
         groups: BySide {
             source: Groups::NOT_ASKED,
             destination: Groups::NOT_ASKED,
+        },
+        producers: BySide {
+            source: Seen::NOT_ASKED,
+            destination: Seen::NOT_ASKED,
         },
         copies: Readings::NOT_ASKED,
         originals: Readings::NOT_ASKED,

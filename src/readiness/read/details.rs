@@ -142,7 +142,21 @@ impl<'r> DetailReader<'r> {
             &mut details,
         )
         .await;
+
+        (details.producers.source, details.producers.destination) = tokio::join!(
+            self.read_producers(Side::Source, facts.active_at_source),
+            self.read_producers(Side::Destination, facts.active_at_destination),
+        );
         details
+    }
+
+    async fn read_producers(&self, side: Side, topics: &TopicNames) -> Seen<Vec<TopicNames>> {
+        let cluster = self.facts.cluster(side);
+        let partitions = topics
+            .iter()
+            .flat_map(|topic| cluster.listed_partitions(topic));
+        let reading = self.readers[side].topics_of_producers(partitions.collect());
+        reading.await.into()
     }
 
     #[truemirror_host::boxed]

@@ -37,7 +37,9 @@ pub(crate) fn describe_applications(facts: &MirrorFacts<'_>) -> Applications {
     let movable = topics
         .iter()
         .filter(|name| !facts.states.is_finished(facts.mirror, name));
-    let sets = topic_sets(&movable.cloned().collect(), &consumed)
+    let producers = facts.details.producers.iter();
+    let written = producers.flat_map(|(_, producers)| producers.value().into_iter().flatten());
+    let sets = topic_sets(&movable.cloned().collect(), &consumed, written.cloned())
         .into_iter()
         .filter(|set| set.len() > 1);
 
@@ -54,6 +56,13 @@ pub(crate) fn describe_applications(facts: &MirrorFacts<'_>) -> Applications {
         errors: Side::BOTH
             .into_iter()
             .flat_map(|side| errors_on(facts, side))
+            .collect(),
+        producer_errors: Side::BOTH
+            .into_iter()
+            .filter_map(|side| match &facts.details.producers[side] {
+                Seen::Unknown(cause) => Some(cause.to_string()),
+                Seen::Is(_) | Seen::Absent => None,
+            })
             .collect(),
     }
 }
