@@ -44,6 +44,13 @@ pub fn acts_otherwise(key: &str, value: &str, default: Option<&str>) -> bool {
     kafka_default(key).is_some() && default != Some(value)
 }
 
+/// False for a config of the log cleaner, unless a topic with these `effective` values is compacted.
+pub fn has_effect(key: &str, effective: &Values) -> bool {
+    let is_of_cleaner = key == "delete.retention.ms" || key.ends_with(".compaction.lag.ms");
+    let policy = effective.get(CLEANUP_POLICY);
+    !is_of_cleaner || policy.is_none_or(|policy| super::desired::items(policy).contains("compact"))
+}
+
 /// Kafka's default of one of the [`AFFECTING_RECORDS`] configs.
 fn kafka_default(key: &str) -> Option<&'static str> {
     let (_, default) = AFFECTING_RECORDS

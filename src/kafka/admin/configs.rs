@@ -13,7 +13,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
-use truemirror_domain::topics::configs::acts_otherwise;
+use truemirror_domain::topics::configs::{acts_otherwise, has_effect};
 use truemirror_domain::topics::desired::{ConfigChange, SourceConfigs, Values, timestamp_limits};
 use truemirror_domain::types::BrokerId;
 use truemirror_wire::api::admin::text;
@@ -118,11 +118,19 @@ pub fn with_defaults_of(other_topic: &Configs, mut configs: Configs) -> Configs 
 /// default.
 pub fn to_be_copied(source: &Configs, destination: &Configs) -> Configs {
     let mut configs = source.clone();
-    for (key, limit) in timestamp_limits(&effective(source)) {
+    let values = effective(source);
+    for (key, limit) in timestamp_limits(&values) {
         let reported = source.get(&key).and_then(|entry| entry.value.as_ref());
         if destination.contains_key(&key) && reported != Some(&limit) {
             configs.insert(key, ConfigEntry::inherited(limit));
         }
+    }
+
+    // Redpanda writes -1 for tombstones that never expire, which Kafka rejects.
+    if let Some(kept) = configs.get_mut("delete.retention.ms")
+        && kept.value.as_deref() == Some("-1")
+    {
+        kept.value = Some(i64::MAX.to_string().into());
     }
 
     for (key, entry) in &mut configs {
@@ -130,7 +138,9 @@ pub fn to_be_copied(source: &Configs, destination: &Configs) -> Configs {
             .get(key)
             .and_then(|destination_entry| destination_entry.default.as_deref());
         let value = entry.value.as_deref();
-        if value.is_some_and(|value| acts_otherwise(key, value, default)) {
+        if has_effect(key, &values)
+            && value.is_some_and(|value| acts_otherwise(key, value, default))
+        {
             entry.source = ConfigSource::TOPIC;
         }
     }
@@ -312,4 +322,26 @@ pub async fn validate_topic_configs(
 
     let response = results.remove(topic).ok_or_else(|| left_out(API, topic))?;
     response.map_err(|refusal| refused(API, topic, refusal))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_default_of_the_log_cleaner_is_copied_only_to_a_compacted_topic() {
+        const KEPT: &str = "delete.retention.ms";
+        let configs = |policy: &str, kept: &str| {
+            let values = [("cleanup.policy", policy), (KEPT, kept)].into_iter();
+            Configs::from_iter(
+                values.map(|(key, value)| (key.into(), ConfigEntry::inherited(value.into()))),
+            )
+        };
+
+        for (policy, copied) in [("delete", None), ("compact", Some("9223372036854775807"))] {
+            let marked = to_be_copied(&configs(policy, "-1"), &configs(policy, "86400000"));
+            let own = topic_configs(&marked).own;
+            assert_eq!(own.get(KEPT).map(|value| &**value), copied, "{policy}");
+        }
+    }
 }

@@ -122,16 +122,12 @@ impl Negotiator<'_> {
     /// rejects a required config, or rejects the creation for an unrelated reason.
     #[truemirror_host::boxed]
     pub async fn new_topic(&self, wanted: &WantedTopic) -> Result<AcceptedTopic, AdminError> {
-        match creatable_topic(self.connection, &wanted.topic, self.timeout).await {
-            Ok(creatable) => {
-                return Ok(AcceptedTopic {
-                    topic: wanted.topic.clone(),
-                    creatable,
-                    concessions: Vec::new(),
-                });
-            }
-            Err(error) if error.is_config_error() => {}
-            Err(error) => return Err(error),
+        if let Ok(creatable) = self.validate_creation(&wanted.topic).await? {
+            return Ok(AcceptedTopic {
+                topic: wanted.topic.clone(),
+                creatable,
+                concessions: Vec::new(),
+            });
         }
 
         let mut accepted = self.least_topic(wanted).await?;

@@ -75,7 +75,11 @@ pub fn timestamp_limits(effective: &Values) -> Values {
 /// compacted.
 pub fn tombstones_kept(effective: &Values) -> Option<Duration> {
     let policy = effective.get("cleanup.policy")?;
-    let kept = effective.get("delete.retention.ms")?.parse().ok()?;
+    let kept = match &**effective.get("delete.retention.ms")? {
+        // Redpanda's value for no limit.
+        "-1" => i64::MAX.unsigned_abs(),
+        ms => ms.parse().ok()?,
+    };
     items(policy)
         .contains("compact")
         .then_some(Duration::from_millis(kept))
