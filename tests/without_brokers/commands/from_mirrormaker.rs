@@ -281,6 +281,25 @@ async fn each_connector_setting_is_imported_or_reported() {
 }
 
 #[tokio::test]
+async fn settings_that_change_nothing_in_a_connector_get_no_warning() {
+    let connector = include_str!("../../data/imports/harmless-overrides.json");
+    for key in [
+        "clusters",
+        "consumer.override.auto.offset.reset",
+        "producer.override.bootstrap.servers",
+    ] {
+        expect(&[connector], &[], Harmless, key).await;
+    }
+    expect(&[connector], &[], Warning, "MirrorCheckpointConnector").await;
+}
+
+#[tokio::test]
+async fn a_connector_of_confluent_for_kubernetes_is_imported() {
+    let connector = include_str!("../../data/imports/confluent-connector.yaml");
+    expect(&[connector], &[], Nowhere, "is ignored").await;
+}
+
+#[tokio::test]
 async fn an_unknown_key_in_any_object_gets_a_warning() {
     for document in [CONNECTOR, CHECKPOINTS, STRIMZI] {
         for (at, _) in document.match_indices('{') {

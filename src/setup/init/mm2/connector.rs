@@ -67,6 +67,7 @@ impl Connector {
             source: take_alias("source")?,
             destination: take_alias("target")?,
         };
+        remove_ineffective(&mut config, notes);
         Ok(Some(Self {
             role,
             aliases,
@@ -78,6 +79,25 @@ impl Connector {
     pub(super) fn flow(&self) -> String {
         format!("{}->{}", self.aliases.source, self.aliases.destination)
     }
+}
+
+/// Removes the settings that change nothing in a connector, so that they cause no warning.
+fn remove_ineffective(config: &mut BTreeMap<String, String>, notes: &mut Notes) {
+    let target = config.get("target.cluster.bootstrap.servers").cloned();
+    config.retain(|key, value| {
+        let reason = match key.as_str() {
+            "clusters" => "only mm2.properties uses this list",
+            "consumer.override.auto.offset.reset" if value.eq_ignore_ascii_case("earliest") => {
+                "truemirror mirrors all records too"
+            }
+            "producer.override.bootstrap.servers" if Some(&*value) == target.as_ref() => {
+                "these are the addresses of the target"
+            }
+            _ => return true,
+        };
+        notes.mention(key, reason);
+        false
+    });
 }
 
 /// Validates an alias, which becomes part of property keys and of a list. `key` is its setting.

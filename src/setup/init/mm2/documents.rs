@@ -1,5 +1,6 @@
 //! Finds the MirrorMaker 2 connectors in already parsed documents, for `truemirror init --from`:
-//! Kafka Connect's JSON, and Strimzi's `KafkaMirrorMaker2` and `KafkaConnector` resources.
+//! Kafka Connect's JSON, Strimzi's `KafkaMirrorMaker2` and `KafkaConnector` resources, and the
+//! `Connector` of Confluent for Kubernetes.
 
 use std::path::Path;
 
@@ -48,10 +49,11 @@ impl Found {
                 self.connectors.extend(resource.connectors);
                 self.logins.extend(resource.logins);
             }
-            (Some("KafkaConnector"), Some(spec)) => {
-                let class =
-                    take_text(spec, "/class").ok_or("a KafkaConnector has no spec.class")?;
-                let config = take_config(spec, "/config")?;
+            (Some(kind @ ("KafkaConnector" | "Connector")), Some(spec)) => {
+                let class = take_text(spec, "/class");
+                let class = class.ok_or_else(|| format!("a {kind} has no spec.class"))?;
+                let mut config = take_config(spec, "/config")?;
+                config.extend(take_config(spec, "/configs")?);
                 self.connectors
                     .extend(Connector::new(&class, config, notes)?);
             }
