@@ -37,8 +37,8 @@ pub struct InitArgs {
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub destination_security: Vec<(String, String)>,
     /// Topics to mirror: names, or regular expressions for whole names, separated by commas;
-    /// repeatable. Default: all topics that the active cluster has now; with --migration, also
-    /// future ones
+    /// repeatable. Default: all topics that the active cluster has now; also future ones with
+    /// --migration, or if its authorizer may hide some
     #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
     pub topics: Vec<String>,
     /// Name of the mirror, for commands and metrics

@@ -255,10 +255,12 @@ fn choose_topics(
         return Ok(mirror.topics.clone());
     }
 
-    // A migration takes weeks, and must not leave behind a topic that is created meanwhile.
-    let includes_future_topics = mirror.settings.is_migration;
-
+    // A migration takes weeks, and must not leave behind a topic that is created meanwhile. And an
+    // authorizer may hide topics until truemirror has its grants, so a list could be incomplete.
     let names: Vec<&str> = user_topics(&source.metadata).into_keys().collect();
+    let may_be_incomplete = source.may_have_authorizer() && !names.is_empty();
+    let includes_future_topics = mirror.settings.is_migration || may_be_incomplete;
+
     let all_topics = || names.iter().map(|name| literal(name)).collect();
     let Some(prompt) = prompt else {
         return if includes_future_topics {
@@ -270,15 +272,16 @@ fn choose_topics(
         };
     };
 
-    let listed = (!names.is_empty()).then(|| format!("all {}", names.len()));
+    let listed = (!names.is_empty() && !may_be_incomplete).then(|| format!("all {}", names.len()));
     let default = if includes_future_topics {
         Some(ALL_TOPICS)
     } else {
         listed.as_deref()
     };
-    if listed.is_some() {
+    if !names.is_empty() {
+        let visible = if may_be_incomplete { " visible" } else { "" };
         prompt.show(&format!(
-            "  topics on {}: {}",
+            "  topics{visible} on {}: {}",
             source.name,
             shortened(&names)
         ))?;
