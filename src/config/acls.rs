@@ -120,7 +120,7 @@ impl Selection for AclFilter {
 
     fn names_principal(&self, principal: &str) -> bool {
         let mut patterns = self.includes.iter().flat_map(|include| &include.principal);
-        patterns.any(|pattern| names_principals(pattern) && pattern.matches(principal))
+        patterns.any(|pattern| names_principals(pattern) && pattern.matches_principal(principal))
     }
 
     fn selects_topic(&self, name: &str) -> bool {
@@ -179,7 +179,7 @@ impl Include {
             && fits(self.operation, rule.operation)
             && fits(self.permission, rule.permission)
             && name.is_none_or(|name| name.matches(resource_name))
-            && principal.is_none_or(|principal| principal.matches(&rule.principal))
+            && principal.is_none_or(|principal| principal.matches_principal(&rule.principal))
     }
 }
 

@@ -99,6 +99,18 @@ impl NamePatterns {
             .chain(regex_matches.map(|(text, _)| &**text))
     }
 
+    /// Like [`Self::matches`], but a pattern may also leave out the type `User:`.
+    pub fn matches_principal(&self, principal: &str) -> bool {
+        let user = principal.strip_prefix("User:");
+        self.matches(principal) || user.is_some_and(|user| self.matches(user))
+    }
+
+    /// Like [`Self::list_with`], for patterns that match exactly these `names`.
+    pub fn list_with_names<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> String {
+        let escaped = names.into_iter().map(regex::escape);
+        self.list_with(escaped.map(|pattern| pattern.replace(r"\-", "-")))
+    }
+
     /// True if a pattern such as `.*` matches all names.
     pub fn matches_all(&self) -> bool {
         self.matches(ANY_NAME)
@@ -363,6 +375,20 @@ mod tests {
             patterns.push(text).unwrap();
         }
         patterns
+    }
+
+    #[test]
+    fn a_principal_matches_with_or_without_its_type() {
+        for (pattern, matches) in [("User:anna", true), ("anna", true), ("ann", false)] {
+            let mut patterns = NamePatterns::default();
+            patterns.push(pattern).unwrap();
+            assert_eq!(
+                patterns.matches_principal("User:anna"),
+                matches,
+                "{pattern}"
+            );
+            assert!(!patterns.matches_principal("Group:anna"), "{pattern}");
+        }
     }
 
     #[test]

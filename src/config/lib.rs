@@ -36,6 +36,7 @@ mod variables;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::address::Address;
@@ -330,6 +331,21 @@ pub struct Topics {
 }
 
 impl Topics {
+    /// The settings that leave out the topics with these destination names. The list keeps its
+    /// other entries, and no topic becomes writable because it is no longer selected.
+    pub fn exclusion<'t>(&self, copies: impl IntoIterator<Item = &'t Arc<str>>) -> String {
+        let prefix = &self.filter.prefix;
+        let originals = copies.into_iter().map(|copy| prefix.at_source(copy));
+        let patterns = originals.map(|name| name.replace('.', "[.]"));
+        let list = self.filter.exclude.list_with(patterns);
+
+        let keep = match self.on_unselected {
+            OnUnselected::Stop => "mirror.topics.on_unselected = \"keep\" and ",
+            OnUnselected::Keep => "",
+        };
+        format!("set {keep}mirror.topics.exclude = {list}")
+    }
+
     /// True if `join_exclude` matches the source name of the destination topic `copy`.
     pub fn is_excluded_from_joins(&self, copy: &str) -> bool {
         let original = self.filter.prefix.original(copy);

@@ -599,12 +599,12 @@ decisions! {
 
     /// Marks topics as ended, so that all of their state records are removed. Skips a topic whose
     /// state record has a version (`state_epoch`) other than the given one, because the caller's
-    /// decision was based on stale data.
+    /// decision was based on stale data. `None` stands for a topic that has only partition states.
     #[doc(hidden)]
-    fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32)>) -> () {
+    fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, Option<i32>)>) -> () {
         for (topic, state_epoch) in &topics {
             let record = draft.topic(mirror, topic);
-            if record.is_some_and(|record| record.state_epoch == *state_epoch) {
+            if record.map(|record| record.state_epoch) == *state_epoch {
                 draft.set_note(mirror, topic, Note::Ended);
             }
         }

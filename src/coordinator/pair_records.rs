@@ -82,7 +82,8 @@ impl<'p> PairRecords<'p> {
         }
 
         let topics = topics.join(",");
-        format!("run truemirror start --mirror {mirror} --topics {topics}")
+        let start = format!("truemirror start --mirror {mirror} --topics {topics}");
+        format!("run {start} --dry-run\nand then {start}")
     }
 
     /// The state topic that has the records of `mirror`, which is one of the two. `None` if that is

@@ -144,6 +144,30 @@ impl Upstream {
             .is_some_and(|model| model.has_copied_into(topic, topic_id))
     }
 
+    /// True if no mirror has copied records to or from the destination's topic, which may thus
+    /// belong to somebody else. `here` is the state topic of the destination.
+    #[doc(hidden)]
+    pub fn was_never_mirrored(
+        &self,
+        here: &ReadModel,
+        topic: &Arc<str>,
+        ids: BySide<TopicId>,
+    ) -> bool {
+        // Without topic IDs, the state records do not tell which topic a mirror has copied.
+        let has_ids = !ids.source.is_zero() && !ids.destination.is_zero();
+        let is_named = |states: &ReadModel| {
+            let mut mirrors = states.mirrors().into_keys();
+            mirrors.any(|mirror| states.topic(&mirror, topic).is_some())
+        };
+
+        if has_ids {
+            !here.has_copied_into(topic, ids.destination)
+                && !self.has_copied_into(topic, ids.source)
+        } else {
+            !is_named(here) && !self.model().is_some_and(is_named)
+        }
+    }
+
     /// Returns the mirror that writes to this source partition, if it is skipping offsets there by
     /// appending placeholder records in bulk, or may be about to.
     pub fn filling(&self, name: &TopicPartition, topic_id: TopicId) -> Option<Arc<str>> {

@@ -161,6 +161,10 @@ pub struct ClusterState {
     pub name: String,
     /// The addresses in truemirror's configuration. Empty if the process has an older version.
     pub bootstrap_servers: Vec<String>,
+    /// `None` if the cluster has never responded or was replaced, or if the process has an older
+    /// version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
     /// Whether the cluster responded; `None` if it was not asked.
     pub answers: Option<bool>,
     /// A broker is up, but authentication, TLS or a quota blocks the connection.

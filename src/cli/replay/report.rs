@@ -16,9 +16,10 @@ use truemirror_terminal::output::{counted, to_json};
 
 use crate::exit;
 
-/// truemirror cannot detect either case, so every replay prints this warning.
-const DUPLICATES: &str = "consumers will see a record twice if its producer resent it, or if a \
-                          replay is interrupted and they do not use read_committed.";
+/// truemirror cannot detect these cases, so every replay prints this warning.
+const DUPLICATES: &str = "consumers may have processed these records on the old cluster already. \
+                          They also see a record twice if its producer resent it, or if a replay \
+                          is interrupted and they do not use read_committed.";
 
 const DELETE_HEADING: &str =
     "The active cluster now has all records from these rescue topics. To delete them, run:";

@@ -141,7 +141,8 @@ impl AclRule {
     }
 
     /// Those of `topics` that the ACL applies to.
-    pub(crate) fn covered_topics<'t>(
+    #[doc(hidden)]
+    pub fn covered_topics<'t>(
         &self,
         topics: &'t BTreeSet<Arc<str>>,
     ) -> impl Iterator<Item = &'t Arc<str>> {

@@ -109,6 +109,9 @@ impl Names {
             ..
         } = self;
 
+        // The message is also logged, so it has a single line.
+        let start = |mirror: &Arc<str>| start(mirror).replace('\n', "; ");
+
         match reason {
             WaitCause::PairUnread => self.sentence(Link::Unreadable).unwrap_or_default(),
             WaitCause::OldView => {
@@ -156,9 +159,8 @@ impl Names {
     /// Returns the lines that explain how to resolve a conflict, in which both clusters were made
     /// active. `start` is as in [`Self::reason`].
     pub fn choice(&self, start: impl Fn(&Arc<str>) -> String) -> [String; 3] {
-        const MOVE_CLIENTS: &str = "move all clients to one cluster, then run one of these \
-                                    commands. Each one shows what it will remove and prompts for \
-                                    confirmation";
+        const MOVE_CLIENTS: &str =
+            "move all clients to one cluster, then choose the cluster to keep";
 
         let keep = |kept, other, mirror| {
             format!(

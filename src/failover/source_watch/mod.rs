@@ -163,6 +163,8 @@ impl WatchJob {
             let since = self.watched_since.entry(Arc::clone(&name));
             let watched_for = since.or_insert_with(Instant::now).elapsed();
             let watch = match &record.source_watch {
+                // The operator has given the topic up. `finish` still lists its late records.
+                Some(running) if !self.selector.filter().matches(&name) => running.ended(),
                 Some(running) if self.is_migrated(&name) => running.clone(),
                 recorded => aged(recorded.as_ref(), now_ms, watched_for),
             };

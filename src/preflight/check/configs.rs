@@ -293,7 +293,10 @@ fn report_rejections(
     for (name, answers) in answers {
         if let Some(error) = &answers.rejected_override {
             let found = format!("{name} cannot get its config overrides: {}", chain(error));
-            let remedy = format!("{POLICY_ADVICE}, or {}", clusters.exclusion([name]));
+            let remedy = format!(
+                "{POLICY_ADVICE}, or {}",
+                clusters.mirror.topics.exclusion([name])
+            );
             report.fail(CHECK, label, found, remedy);
         }
         if let Some(restoration) = planned

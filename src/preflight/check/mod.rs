@@ -40,11 +40,13 @@ mod transactions;
 mod write_fence;
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use truemirror_config::{Config, ConfigErrors, Mirror};
 use truemirror_coordinator::{ReadModel, TopicSelector};
+use truemirror_domain::side::BySide;
 use truemirror_host::boxed;
 use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
@@ -314,7 +316,7 @@ async fn check_copy(
     // With the wrong source cluster, nothing is mirrored, so the logs need not be examined.
     if plan::wrong_source_row(clusters).is_none() {
         let existing = plan::existing::plan(clusters, &planned).await;
-        existing_topics(&existing, report);
+        existing_topics(clusters, &existing, report);
         moved_groups::check(clusters, &existing.restarts.moved_groups, report);
         transactions::check(clusters, &survey::topics::to_be_copied(&planned), report).await;
         let deleted = &existing.restarts.deleted;
@@ -331,7 +333,27 @@ async fn check_copy(
 }
 
 /// Reports topics that already exist on the destination, which `run` may reject or delete.
-fn existing_topics(existing: &Existing, report: &mut CheckReport) {
+fn existing_topics(clusters: &MirrorClusters<'_>, existing: &Existing, report: &mut CheckReport) {
+    let was_never_mirrored = |topic: &&Arc<str>| {
+        let ids = BySide {
+            source: clusters.source.listing.id_of(topic).unwrap_or_default(),
+            destination: clusters
+                .destination
+                .listing
+                .id_of(topic)
+                .unwrap_or_default(),
+        };
+        clusters
+            .upstream
+            .was_never_mirrored(clusters.states, topic, ids)
+    };
+    let foreign = BTreeSet::from_iter(existing.outcomes.keys().filter(was_never_mirrored));
+    let exclusion = format!(
+        "truemirror has never mirrored the topic on {}. If it belongs to another application, {}",
+        clusters.destination.name(),
+        clusters.mirror.topics.exclusion(foreign.iter().copied())
+    );
+
     for row in &existing.rows {
         let what = row.what;
         let mirror = &row.mirror;
@@ -343,7 +365,12 @@ fn existing_topics(existing: &Existing, report: &mut CheckReport) {
             subject: Some(row.name.as_str().into()),
         };
 
+        let is_foreign = foreign.contains(&Arc::from(row.name.as_str()));
         match row.action {
+            Action::Refused if is_foreign => report.fail(what, mirror, found(text), &*exclusion),
+            Action::Recreate | Action::Truncate if is_foreign => {
+                report.warn(what, mirror, found(text), &*exclusion)
+            }
             Action::Recreate => report.warn(
                 what,
                 mirror,

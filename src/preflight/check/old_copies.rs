@@ -41,6 +41,6 @@ pub(super) fn check(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
              pair would mirror them back: {}",
             some(&copies)
         ),
-        "add them to mirror.topics.exclude",
+        clusters.mirror.topics.exclusion(copies),
     );
 }

@@ -120,7 +120,7 @@ async fn check_holes(
         );
         let remedy = format!(
             "{allow}{}, and move them with a tool that translates offsets",
-            clusters.exclusion(&results.with_hit)
+            clusters.mirror.topics.exclusion(&results.with_hit)
         );
         report.fail(CONTROL_RECORDS, label, found, remedy);
     }
@@ -155,7 +155,7 @@ async fn check_batches(
         );
         let remedy = format!(
             "ask the cluster's operator for a higher limit, or {}",
-            clusters.exclusion(&results.with_hit)
+            clusters.mirror.topics.exclusion(&results.with_hit)
         );
         report.fail(BATCH_SIZE, label, found, remedy);
     }

@@ -248,7 +248,10 @@ async fn matching_topics(
                 "topics",
                 label,
                 RowCause::InternalTopic.at_topic(name, found),
-                "to silence this warning, add the topic to mirror.topics.exclude",
+                format!(
+                    "to silence this warning, {}",
+                    clusters.mirror.topics.exclusion([name])
+                ),
             );
         }
         if !selection.is_selected() {

@@ -258,14 +258,6 @@ impl MirrorClusters<'_> {
         self.selector().selected(&self.source.listing)
     }
 
-    /// The advice to leave these topics out of the mirror.
-    pub(crate) fn exclusion<'t>(&self, topics: impl IntoIterator<Item = &'t Arc<str>>) -> String {
-        let originals = topics.into_iter().map(|name| self.source.tools.topic(name));
-        let patterns = originals.map(|name| name.replace('.', "[.]"));
-        let list = self.mirror.topics.filter.exclude.list_with(patterns);
-        format!("set mirror.topics.exclude = {list}")
-    }
-
     /// Describes what keeps a repair from deleting or truncating a diverged topic, with the command
     /// that resolves it.
     pub(crate) fn explain(&self, error: &removal::RepairBlocker) -> String {

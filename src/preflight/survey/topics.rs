@@ -625,7 +625,7 @@ fn creation_remedy(error: &AdminError, clusters: &MirrorClusters<'_>, topic: &Ar
         Some(ErrorCode::POLICY_VIOLATION | ErrorCode::INVALID_CONFIG) => format!(
             "{POLICY_ADVICE}, or create the topic yourself with the source's number of partitions, \
              or {}",
-            clusters.exclusion([topic])
+            clusters.mirror.topics.exclusion([topic])
         )
         .into(),
         Some(ErrorCode::INVALID_TOPIC_EXCEPTION) => {

@@ -9,7 +9,7 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
 use truemirror_kafka::cluster::tools::quoted;
 
-use super::words::{TOPICS_IN_COMMAND, in_words, topic_command};
+use super::words::{TOPICS_IN_COMMAND, in_words, rest_notice, topic_command};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
@@ -64,6 +64,7 @@ fn mismatch_finding(
         );
         remedy.push(correction(facts, topic, mismatches));
     }
+    remedy.extend(rest_notice(topics.len()).lines().skip(1).map(str::to_owned));
     remedy.push(format!(
         "or accept the current values: {}",
         topic_command(facts, "recover", &topics)

@@ -9,7 +9,7 @@ use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::commands::{Promotion, PromotionCause};
 
 use super::last_command::utc_time;
-use super::words::{for_command, in_words};
+use super::words::in_words;
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
@@ -61,7 +61,7 @@ pub(crate) fn conflict_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
         ),
         None => pairing
             .names
-            .choice(|mirror| pairing.start_step(mirror, for_command(&topics)))
+            .choice(|mirror| pairing.start_step(mirror, &topics))
             .join("\n"),
     };
     Some(Finding::new(Severity::Blocker, Code::Conflict, text, remedy).about(topics))

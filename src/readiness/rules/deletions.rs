@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::gate::Destruction;
 use truemirror_domain::side::Side;
 
-use super::words::for_command;
+use super::words::{for_command, rest_notice};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
 
@@ -43,6 +43,7 @@ impl Deletion {
 
 /// Evaluates deleting these topics, or as many of them as fit into one command.
 pub(crate) fn judge_deletion(facts: &MirrorFacts<'_>, side: Side, topics: &[Arc<str>]) -> Deletion {
+    let rest = rest_notice(topics.len());
     let topics = for_command(topics);
     let own_records = topics.iter().try_fold(0_u64, |sum, topic| {
         let count = facts.details.own_records[side].require(topic).ok()?;
@@ -51,7 +52,7 @@ pub(crate) fn judge_deletion(facts: &MirrorFacts<'_>, side: Side, topics: &[Arc<
 
     match (Destruction::AdvisedDeletion { own_records }).clearance() {
         Some(clearance) => Deletion::Harmless {
-            command: facts.cluster(side).tools.delete_topics(topics, clearance),
+            command: facts.cluster(side).tools.delete_topics(topics, clearance) + &rest,
         },
         None => Deletion::Destroys {
             records: own_records,

@@ -10,7 +10,7 @@ use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::side::Side;
 use truemirror_domain::topics::read_only;
 
-use super::words::for_command;
+use super::words::{for_command, rest_notice};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
 
@@ -93,9 +93,10 @@ pub(crate) fn deny_remedy(
 
     (!causes.is_empty()).then(|| {
         format!(
-            "a deny ACL on {} applies to truemirror, and overrides every grant. Remove it: {}",
+            "a deny ACL on {} applies to truemirror, and overrides every grant. Remove it: {}{}",
             cluster.name(),
-            cluster.tools.remove_acls(causes).join("; ")
+            cluster.tools.remove_acls(causes).join("; "),
+            rest_notice(topics.len())
         )
     })
 }

@@ -13,7 +13,7 @@ use truemirror_inventory::TopicConfig;
 use truemirror_kafka::admin::replication::replication_factor_of;
 
 use super::unchecked::{Check, Unchecked};
-use super::words::{for_command, in_words};
+use super::words::{for_command, in_words, rest_notice};
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::verdict::{Finding, Severity};
@@ -138,9 +138,10 @@ fn fewer_insync_replicas(
             )
         });
     let remedy = format!(
-        "raise it on {}:\n{}",
+        "raise it on {}:\n{}{}",
         facts.destination.name(),
-        Vec::from_iter(commands).join("\n")
+        Vec::from_iter(commands).join("\n"),
+        rest_notice(topics.len())
     );
     Some(Finding::new(Severity::Note, Code::LessDurable, text, remedy).about(topics))
 }

@@ -63,16 +63,19 @@ pub(crate) fn failure_finding(
     } else {
         "fix the cause".to_owned()
     };
-    let recover = format!(
-        "{step}, then retry: {}",
-        topic_command(facts, "recover", topics)
-    );
+    let recovery = topic_command(facts, "recover", topics);
+    let recover = format!("{step}, then retry: {recovery}");
 
     let is_in_production = facts.pairing.is_none() && facts.states.has_moved_topics(facts.mirror);
     let keep = format!(
         "if the applications are meant to use {destination}, make it active: {}",
         topic_command(facts, "failover", topics)
     );
+
+    let was_never_mirrored = |topic| {
+        let upstream = &facts.situation.upstream;
+        upstream.was_never_mirrored(facts.states, topic, facts.topic_ids(topic))
+    };
 
     let (cause, remedy) = match (reason.code(), reason.blocker.as_deref()) {
         (_, Some(BlockedRepair::Waits(blocker))) => (
@@ -82,9 +85,9 @@ pub(crate) fn failure_finding(
         (Some(Code::RepairGivenUp), _) if facts.pairing.is_some() || is_in_production => (
             reason.message(),
             format!(
-                "{step}, then review the records and approve the repair: {}\n\
-                 or, {keep}",
-                topic_command(facts, "recover", topics)
+                "{step}, then review the records that the repair removes: {recovery} --dry-run\n\
+                 and approve the repair: {recovery}\n\
+                 or, {keep}"
             ),
         ),
         (Some(code), _) if code.rules().ends_by_repair => (
@@ -101,7 +104,14 @@ pub(crate) fn failure_finding(
                  first unless rescue = false\n\
                  or {recover}"
             );
-            let remedy = if is_in_production {
+            let remedy = if topics.iter().all(was_never_mirrored) {
+                format!(
+                    "truemirror has never mirrored the topic of this name on {destination}, so it \
+                     may belong to another application; leave it alone: {}\n\
+                     if it is only an old copy, {repair}",
+                    facts.setup.mirror.topics.exclusion(topics)
+                )
+            } else if is_in_production {
                 format!("{keep}\notherwise, {repair}")
             } else {
                 repair

@@ -286,9 +286,16 @@ fn is_unmirrored(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
     let has_mirror =
         claims.own.is_some() || !claims.others.is_empty() || facts.active_side_of(topic).is_some();
 
+    let has_original_on_destination = || {
+        let source_states = facts.situation.upstream.model();
+        let states_and_id = source_states.zip(facts.destination.cluster_id.as_ref());
+        states_and_id.is_some_and(|(states, id)| !states.mirrors_from(id, topic).is_empty())
+    };
+
     let listed = facts.source.listed_topic(topic);
     listed.is_some_and(|listed| may_be_mirrored(topic, listed.is_internal))
         && !has_mirror
+        && !has_original_on_destination()
         && !facts.setup.mirror.topics.filter.matches(topic)
 }
 

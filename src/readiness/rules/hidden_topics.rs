@@ -15,7 +15,7 @@ use truemirror_kafka::cluster::grants::{AclResource, Grant, Guarded, Kind, with_
 
 use super::deny_acls::deny_remedy;
 use super::probes::{PatternProbes, named_topics, pattern_probes, topics_in_acls};
-use super::words::{TOPICS_IN_COMMAND, in_words};
+use super::words::{TOPICS_IN_COMMAND, in_words, rest_notice};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
 use crate::verdict::Severity::{Blocker, Note, Wait};
@@ -182,11 +182,12 @@ fn hidden_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Findin
         in_words(topics),
         facts.source.name()
     );
-    let denial = deny_remedy(facts, Side::Source, &[Operation::Describe], first_topics);
+    let denial = deny_remedy(facts, Side::Source, &[Operation::Describe], topics);
     let remedy = denial.unwrap_or_else(|| {
         format!(
             "if no application needs them, remove the topic from mirror.topics. Otherwise remove \
-             any deny ACL, and grant the permissions: {grant}"
+             any deny ACL, and grant the permissions: {grant}{}",
+            rest_notice(topics.len())
         )
     });
     Some(Finding {
@@ -312,7 +313,7 @@ fn pattern_finding(
 fn denied_grant<'s>(facts: &MirrorFacts<'_>, scopes: impl Iterator<Item = &'s Scope>) -> String {
     let scopes = BTreeSet::from_iter(scopes);
     let is_widest = |scope: &&&Scope| !scope.wider().iter().any(|wider| scopes.contains(wider));
-    let widest = scopes.iter().filter(is_widest).take(TOPICS_IN_COMMAND);
+    let widest = scopes.iter().filter(is_widest);
     let resources = widest.map(|scope| AclResource {
         kind: Kind::Topic,
         scope: Scope::clone(scope),

@@ -15,7 +15,7 @@ use truemirror_domain::topics::unmirrored::is_new_topic;
 use truemirror_kafka::cluster::tools::in_prose;
 
 use super::last_command::utc_time;
-use super::words::{TOPICS_IN_COMMAND, group_list, in_words, topic_command};
+use super::words::{TOPICS_IN_COMMAND, group_list, in_words, rest_notice, topic_command};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
 use crate::verdict::Severity::{ActionNeeded, Note};
@@ -160,7 +160,6 @@ impl KeptTopics {
                     Destruction::AdvisedDeletion { own_records }.clearance()?,
                 ))
             })
-            .take(TOPICS_IN_COMMAND)
             .collect()
     }
 
@@ -174,7 +173,12 @@ impl KeptTopics {
 
         let (names, clearances): (Vec<_>, Vec<_>) = self.removable().into_iter().unzip();
         let clearance = *clearances.first()?;
-        Some(facts.destination.tools.delete_topics(&names, clearance))
+        let first_names = names.chunks(TOPICS_IN_COMMAND).next()?;
+        let command = facts
+            .destination
+            .tools
+            .delete_topics(first_names, clearance);
+        Some(command + &rest_notice(names.len()))
     }
 
     /// `None` if another finding asks for an action on one of the copies.

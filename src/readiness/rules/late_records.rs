@@ -105,15 +105,19 @@ fn late_record_steps(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> String {
          2. grant the permissions printed by: truemirror check --config back.toml --grants \
          --for replay\n\
          3. start it in another terminal: truemirror run --config back.toml\n\
-         4. save the records and recreate the topics on {source}: truemirror recover --config \
+         4. see what a repair removes from {source}: truemirror recover --config back.toml \
+         --mirror {back} --topics {names} --dry-run\n\
+         then save the records and recreate the topics there: truemirror recover --config \
          back.toml --mirror {back} --topics {names}\n\
          5. when status shows a rescue topic, replay it: truemirror replay --config back.toml \
          --topics {names}\n\
          6. stop reverse mirroring permanently: truemirror finish --config back.toml\n\
          7. delete the mirror, then stop its process: truemirror delete --config back.toml \
          --mirror {back}\n\
-         if the records are not needed, dismiss this message: {dismiss}",
-        back = reverse_mirror_name(mirror)
+         if the records are not needed, dismiss this message: {dismiss}\n\
+         if the writes cannot be stopped, such as those of the brokers, {exclusion}",
+        back = reverse_mirror_name(mirror),
+        exclusion = settings.exclusion(topics)
     )
 }
 

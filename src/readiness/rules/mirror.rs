@@ -21,6 +21,7 @@ use super::config_mismatches::config_mismatch_findings;
 use super::conflict::conflict_finding;
 use super::differences::difference_findings;
 use super::durability::durability_findings;
+use super::excluded_topics::excluded_topic_findings;
 use super::failover_loss::failover_loss;
 use super::finishing::running_finish;
 use super::foreign_writes::foreign_write_findings;
@@ -183,6 +184,11 @@ fn cluster_state(
     ClusterState {
         name: cluster.name().to_owned(),
         bootstrap_servers: cluster.bootstrap_servers.clone(),
+        cluster_id: cluster
+            .cluster_id
+            .as_deref()
+            .filter(|_| !cluster.is_replaced)
+            .map(str::to_owned),
         answers: match &cluster.contact {
             Seen::Unknown(Unread::NotAsked) => None,
             contact => Some(contact.is_known()),
@@ -257,6 +263,7 @@ fn add_topic_findings(
     findings.extend(old_fence_finding(facts, moving, unchecked));
     findings.extend(unfenced_findings(facts, survey));
     findings.extend(read_fence_findings(facts, survey));
+    findings.extend(excluded_topic_findings(facts));
     findings.extend(kept_acls_finding(facts));
     if !moving.is_empty() {
         findings.extend(narrowed_acls_finding(facts));

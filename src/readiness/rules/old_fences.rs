@@ -13,7 +13,7 @@ use truemirror_domain::side::Side;
 use truemirror_domain::topics::read_only;
 
 use super::unchecked::{Check, Unchecked};
-use super::words::{TOPICS_IN_COMMAND, in_words};
+use super::words::{TOPICS_IN_COMMAND, in_words, rest_notice};
 use crate::facts::mirror::{MirrorFacts, sum_of_ends};
 use crate::facts::situation::TopicNames;
 use crate::verdict::{Finding, Severity};
@@ -81,6 +81,6 @@ pub(crate) fn old_fence_finding(
         in_words(&fenced)
     );
     let command = facts.source.tools.allow_writes_to_each(first_topics);
-    let remedy = format!("remove it: {command}");
+    let remedy = format!("remove it: {command}{}", rest_notice(fenced.len()));
     Some(Finding::new(Severity::ActionNeeded, Code::RightsMissing, text, remedy).about(fenced))
 }

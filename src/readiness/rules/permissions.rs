@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_config::APPLICATION_ACLS;
-use truemirror_domain::access::acls::{AclRule, Operation, PatternType};
+use truemirror_domain::access::acls::{AclRule, Operation, PatternType, ResourceType};
 use truemirror_domain::access::authorizer::{Acls, Authorizer, Decision, Settings};
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::permissions::{
@@ -23,20 +23,16 @@ use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::read_only;
 use truemirror_inventory::{Access, ClusterFacts};
-use truemirror_kafka::cluster::grants::{Grant, Recipient};
+use truemirror_kafka::cluster::grants::{Grant, Kind, Recipient};
 use truemirror_kafka::cluster::tools::in_prose;
 
 use super::differences::is_failure_of;
 use super::old_fences::recorded_fences;
-use super::words::{TOPICS_IN_COMMAND, in_words, topic_command};
+use super::words::{TOPICS_IN_COMMAND, in_words, rest_notice, topic_command};
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::verdict::Finding;
 use crate::verdict::Severity::{ActionNeeded, Blocker, Note};
-
-const ON_PURPOSE: &str = "if this is intentional, or the application has another principal there, \
-                          add this one to mirror.acls.ignore_principals, or switch with \
-                          --ignore-rights";
 
 /// Whether ACLs that have not been synced yet are treated as present on the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -166,7 +162,7 @@ fn compare_permissions(
                 && !fences.destination.contains(fence)
         };
         if let Some(remedy) = fence_remedy(facts, &finding.topics, is_unrecorded) {
-            finding.remedy = remedy;
+            finding.remedy = format!("{remedy}\n{}", on_purpose(facts, gap));
         }
         findings.push(finding);
     }
@@ -231,7 +227,7 @@ fn compare_principals(
         topics,
         state_topic: &facts.setup.state_topic,
         own_principals: own_principals.as_ref().map(Option::as_deref),
-        is_ignored: &|principal| ignored.matches(principal),
+        is_ignored: &|principal| ignored.matches_principal(principal),
         without_login: &without_login,
     })
 }
@@ -329,19 +325,13 @@ fn fence_remedy(
     is_unrecorded: impl Fn(&AclRule) -> bool,
 ) -> Option<String> {
     let is_fenced = |topic: &&String| is_unrecorded(&read_only::rule(&topic.as_str().into()));
-    let fenced: Vec<_> = topics
-        .iter()
-        .filter(is_fenced)
-        .take(TOPICS_IN_COMMAND)
-        .collect();
-    if fenced.is_empty() {
-        return None;
-    }
+    let fenced: Vec<_> = topics.iter().filter(is_fenced).collect();
+    let first_topics = fenced.chunks(TOPICS_IN_COMMAND).next()?;
 
-    let command = facts.destination.tools.allow_writes_to_each(&fenced);
+    let command = facts.destination.tools.allow_writes_to_each(first_topics);
     Some(format!(
-        "an ACL that no mirror manages denies Write to all users; remove it: {command}\n\
-         {ON_PURPOSE}"
+        "an ACL that no mirror manages denies Write to all users; remove it: {command}{}",
+        rest_notice(fenced.len())
     ))
 }
 
@@ -350,7 +340,7 @@ fn missing_acls(
     refused: &MissingAccess,
     at_destination: &Settings,
 ) -> Option<Finding> {
-    let grant = grant_command(facts, refused.permissions.first()?);
+    let grant = grant_command(facts, refused.permissions.first()?, &refused.topics);
 
     let source = facts.source.name();
     let destination = facts.destination.name();
@@ -392,7 +382,8 @@ fn missing_acls(
     let remedy = format!(
         "remove any deny ACL, and {sync_advice}\n\
          or grant the permissions manually, starting with: {grant}\n\
-         {ON_PURPOSE}"
+         {}",
+        on_purpose(facts, refused)
     );
     Some(Finding::new(Blocker, Code::RightsMissing, text, remedy).about(&refused.topics))
 }
@@ -407,7 +398,7 @@ fn unsynced_acls(
     let is_unsynced =
         |right: &&AclRule| refused_anyway.is_none_or(|gap| !gap.permissions.contains(right));
     let unsynced = Vec::from_iter(refused.permissions.iter().filter(is_unsynced));
-    let grant = grant_command(facts, unsynced.first()?);
+    let grant = grant_command(facts, unsynced.first()?, &refused.topics);
 
     let principals = BTreeSet::from_iter(unsynced.iter().map(|right| in_prose(&right.principal)));
     let text = format!(
@@ -420,7 +411,8 @@ fn unsynced_acls(
     );
     let remedy = format!(
         "fix the ACL sync, or grant the permissions manually, starting with: {grant}\n\
-         if this is intentional, add the principal to mirror.acls.ignore_principals"
+         if this is intentional, {}",
+        ignoring(facts, refused)
     );
 
     Some(Finding {
@@ -452,8 +444,9 @@ fn is_revoked_after_move(facts: &MirrorFacts<'_>, refused: &MissingAccess) -> bo
             .all(|right| filter.matches(right))
 }
 
-/// The command that creates this ACL at the destination.
-fn grant_command(facts: &MirrorFacts<'_>, acl: &AclRule) -> String {
+/// The command that grants the permission of this ACL on the destination. A prefix or `*` could
+/// open the topics of other teams there, so the command names those of `topics` that it covers.
+fn grant_command(facts: &MirrorFacts<'_>, acl: &AclRule, topics: &BTreeSet<Arc<str>>) -> String {
     let operation = if acl.operation == Operation::Read {
         "Read"
     } else {
@@ -461,9 +454,17 @@ fn grant_command(facts: &MirrorFacts<'_>, acl: &AclRule) -> String {
     };
 
     let tools = &facts.destination.tools;
+    let resources = if acl.resource_type == ResourceType::Topic {
+        let covered = acl.covered_topics(topics).take(TOPICS_IN_COMMAND);
+        let literal = |topic: &Arc<str>| tools.resource(Kind::Topic, topic, PatternType::Literal);
+        Vec::from_iter(covered.map(literal))
+    } else {
+        Vec::from_iter(tools.resource_of(acl))
+    };
+
     let grant = Grant {
         recipient: Recipient::Of(acl),
-        ..Grant::new(&[operation], tools.resource_of(acl))
+        ..Grant::new(&[operation], resources)
     };
     tools.grant_text(grant, &facts.guarded(Side::Destination))
 }
@@ -480,7 +481,10 @@ fn missing_logins(facts: &MirrorFacts<'_>, gap: &MissingAccess) -> Finding {
         "{destination} is missing the SCRAM credentials of {}",
         abridged(&users, 5)
     );
-    let remedy = format!("create the users with the commands from: truemirror plan\n{ON_PURPOSE}");
+    let remedy = format!(
+        "create the users with the commands from: truemirror plan\n{}",
+        on_purpose(facts, gap)
+    );
     Finding::new(Blocker, Code::RightsMissing, text, remedy).about(&gap.topics)
 }
 
@@ -516,6 +520,21 @@ fn after_switch(
         source,
         destination,
     }
+}
+
+/// The setting that stops comparing the permissions of these principals.
+fn ignoring(facts: &MirrorFacts<'_>, gap: &MissingAccess) -> String {
+    let ignored = &facts.setup.mirror.acls.ignore_principals;
+    let list = ignored.list_with_names(gap.principals.iter().map(|principal| &**principal));
+    format!("set mirror.acls.ignore_principals = {list}")
+}
+
+fn on_purpose(facts: &MirrorFacts<'_>, gap: &MissingAccess) -> String {
+    format!(
+        "if this is intentional, or the application has another principal there, switch with \
+         --ignore-rights, or {}",
+        ignoring(facts, gap)
+    )
 }
 
 fn principals_in_words(gap: &MissingAccess) -> String {
@@ -576,20 +595,16 @@ fn may_refuse_unknown_principals(access: BySide<&Access>) -> bool {
     access.destination.acls.is_some() || users.any(|user| lacks_login(access, user))
 }
 
-/// True if the user has SCRAM credentials at the source, and none of these mechanisms at the
-/// destination. False if a cluster hides its users.
+/// True if the user has SCRAM credentials at the source, and none at the destination. Another
+/// mechanism is enough, because a client gets new settings when it moves. False if a cluster hides
+/// its users.
 fn lacks_login(access: BySide<&Access>, user: &str) -> bool {
-    let (Some(source_users), Some(destination_users)) =
-        (&access.source.users, &access.destination.users)
-    else {
-        return false;
-    };
-    let Some(at_source) = source_users.get(user) else {
-        return false;
-    };
-
-    let mut at_destination = destination_users.get(user).into_iter().flatten();
-    !at_destination.any(|mechanism| at_source.contains(mechanism))
+    match (&access.source.users, &access.destination.users) {
+        (Some(source), Some(destination)) => {
+            source.contains_key(user) && !destination.contains_key(user)
+        }
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -618,10 +633,10 @@ mod tests {
     }
 
     #[test]
-    fn a_scram_user_needs_one_of_its_mechanisms_on_the_destination() {
+    fn a_scram_user_needs_credentials_of_any_mechanism_on_the_destination() {
         let cases = [
             (with_user(&[SHA_256]), with_user(&[]), true),
-            (with_user(&[SHA_256]), with_user(&[SHA_512]), true),
+            (with_user(&[SHA_256]), with_user(&[SHA_512]), false),
             (with_user(&[SHA_256, SHA_512]), with_user(&[SHA_512]), false),
             (with_user(&[]), with_user(&[]), false),
             (hiding_users(), with_user(&[]), false),

@@ -41,7 +41,7 @@ pub(crate) fn read_fence_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey)
             is_superuser: false,
         },
         other_principal: other_principal.as_deref(),
-        is_standby_reader: &|principal| policy.standby_readers.matches(principal),
+        is_standby_reader: &|principal| policy.standby_readers.matches_principal(principal),
     };
 
     let mut with_unnamed = Vec::new();

@@ -84,10 +84,11 @@ fn waiting_copies(
         ));
     }
 
+    let recover = topic_command(facts, "recover", &topics);
     let remedy = format!(
-        "review the old records, and mirror the new topic: {}\n\
+        "review the old records: {recover} --dry-run\n\
+         and then mirror the new topic: {recover}\n\
          or, if the deletion was a mistake, use the old records on {destination}: {}",
-        topic_command(facts, "recover", &topics),
         topic_command(facts, "failover", &topics)
     );
     Some(Finding::new(Blocker, Code::SourceTopicRecreated, text, remedy).about(topics))

@@ -5,7 +5,6 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
-use std::slice::from_ref;
 use std::sync::Arc;
 
 use truemirror_domain::reasons::Code;
@@ -13,16 +12,19 @@ use truemirror_domain::replay::choice::LeftOut;
 use truemirror_domain::seen::Readings;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::applications::application_of;
+use truemirror_domain::topics::applications::{Application, application_of};
 use truemirror_domain::topics::rescue::{is_rescue_topic, rescued_topic};
 
 use super::early_rescues::has_records_to_replay;
 use super::unchecked::{Check, Unchecked};
-use super::words::{TOPICS_IN_COMMAND, in_command, topic_command};
+use super::words::{in_command, in_words, topic_command};
 use crate::facts::details::{ReplayState, RescuedRecords};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
 use crate::verdict::Severity::ActionNeeded;
+
+/// The maximum number of rescue topics whose records one finding counts separately.
+const LISTED_RESCUES: usize = 5;
 
 const RESCUED_RECORDS: Check = Check {
     severity: ActionNeeded,
@@ -37,6 +39,7 @@ struct RescueTopic {
     /// The topic that had the records.
     topic: Arc<str>,
     records: i64,
+    objection: Option<Objection>,
 }
 
 /// True while a repair is still saving records in this rescue topic, according to `record`, the
@@ -76,57 +79,75 @@ pub(crate) fn rescue_findings(
     contents: &Readings<Arc<str>, RescuedRecords>,
     unchecked: &mut Unchecked,
 ) -> Vec<Finding> {
-    let mut to_replay = Vec::new();
-    let mut findings = Vec::new();
+    let mut rescues = Vec::new();
     for (name, topic) in open_rescue_topics(facts) {
         if let Some(content) = unchecked.known(RESCUED_RECORDS, contents.require(&name))
             && content.replay != ReplayState::Complete
         {
-            let rescue = RescueTopic {
+            rescues.push(RescueTopic {
+                objection: Objection::of(&topic, content.replay),
                 name,
                 topic,
                 records: content.count,
-            };
-            match objection(facts, &rescue, content.replay) {
-                Some(advice) => findings.push(rescue_finding(facts, &[rescue], &advice)),
-                None => to_replay.push(rescue),
-            }
+            });
         }
     }
 
-    for rescues in to_replay.chunks(TOPICS_IN_COMMAND) {
-        findings.push(rescue_finding(facts, rescues, &replay_step(facts, rescues)));
-    }
-    findings
+    // The records to replay come first, because applications are missing them.
+    rescues.sort_by_key(|rescue| rescue.objection);
+    let alike = rescues.chunk_by(|one, other| one.objection == other.objection);
+    alike
+        .map(|rescues| rescue_finding(facts, rescues, &advice(facts, rescues)))
+        .collect()
 }
 
-/// If a replay of this rescue topic would probably do harm, returns the advice to give instead.
-fn objection(facts: &MirrorFacts<'_>, rescue: &RescueTopic, replay: ReplayState) -> Option<String> {
-    let RescueTopic { name, topic, .. } = rescue;
-    if let Some(application) = application_of(topic) {
-        return Some(format!(
-            "do not replay them: {}\nif {topic} is an ordinary topic despite its name, run: {}",
+/// Why a replay of a rescue topic would probably do harm.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Objection {
+    ProgressLost,
+    ProducedAgain,
+    Internal(Application),
+}
+
+impl Objection {
+    fn of(topic: &str, replay: ReplayState) -> Option<Self> {
+        let of_replay = match replay {
+            ReplayState::Complete | ReplayState::Open => None,
+            ReplayState::ProgressLost => Some(Self::ProgressLost),
+            ReplayState::ProducedAgain => Some(Self::ProducedAgain),
+        };
+        application_of(topic).map(Self::Internal).or(of_replay)
+    }
+}
+
+/// What to do with `rescues`, which all have the same objection.
+fn advice(facts: &MirrorFacts<'_>, rescues: &[RescueTopic]) -> String {
+    let names = Vec::from_iter(rescues.iter().map(|rescue| Arc::clone(&rescue.name)));
+    let mut topics = Vec::from_iter(rescues.iter().map(|rescue| Arc::clone(&rescue.topic)));
+    topics.dedup();
+    let words = in_words(&topics);
+
+    match rescues.first().and_then(|rescue| rescue.objection) {
+        None => replay_step(facts, &topics),
+        Some(Objection::Internal(application)) => format!(
+            "do not replay them: {}\nfor an ordinary topic with such a name, run: {}",
             LeftOut::Internal(application),
-            replay_command(facts, from_ref(topic))
-        ));
-    }
-
-    match replay {
-        ReplayState::Complete | ReplayState::Open => None,
-        ReplayState::ProgressLost => Some(format!(
-            "compare them with {topic}: {}\nto replay all of them anyway, run: {}",
+            replay_command(facts, &topics)
+        ),
+        Some(Objection::ProgressLost) => format!(
+            "compare them with {words}: {}\nto replay all of them anyway, run: {}",
             LeftOut::ProgressLost,
-            replay_command(facts, from_ref(name))
-        )),
-        ReplayState::ProducedAgain => Some(format!(
-            "do not replay them: {topic} on {} already contains most of the sampled records, \
-             so an application has probably produced them again. Compare the rest manually",
+            replay_command(facts, &names)
+        ),
+        Some(Objection::ProducedAgain) => format!(
+            "do not replay them: {} already has most of the sampled records in {words}, so an \
+             application has probably produced them again. Compare the rest manually",
             facts.source.name()
-        )),
+        ),
     }
 }
 
-fn replay_step(facts: &MirrorFacts<'_>, rescues: &[RescueTopic]) -> String {
+fn replay_step(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> String {
     if facts.source.listing.is_unknown() {
         let source = facts.source.name();
         return format!(
@@ -135,17 +156,11 @@ fn replay_step(facts: &MirrorFacts<'_>, rescues: &[RescueTopic]) -> String {
         );
     }
 
-    let mut topics: Vec<_> = rescues
-        .iter()
-        .map(|rescue| Arc::clone(&rescue.topic))
-        .collect();
-    topics.dedup();
-
     format!(
         "replay them to the active cluster: {}\n\
          skip the output topics of stream processors, because the processors will regenerate \
          the lost records",
-        replay_command(facts, &topics)
+        replay_command(facts, topics)
     )
 }
 
@@ -168,8 +183,14 @@ fn rescue_finding(facts: &MirrorFacts<'_>, rescues: &[RescueTopic], advice: &str
         counted(counts.fold(0, i64::saturating_add)),
         facts.source.name()
     );
-    for RescueTopic { name, records, .. } in rescues {
+    for RescueTopic { name, records, .. } in rescues.iter().take(LISTED_RESCUES) {
         text.push_str(&format!("\nrescue topic {name} has {}", counted(*records)));
+    }
+    if rescues.len() > LISTED_RESCUES {
+        text.push_str(&format!(
+            "\nthere are {} rescue topics in all",
+            rescues.len()
+        ));
     }
 
     let names: Vec<_> = rescues

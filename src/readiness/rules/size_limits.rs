@@ -15,7 +15,7 @@ use truemirror_domain::topics::size_limit::RETENTION_BYTES;
 use truemirror_domain::types::TopicPartition;
 
 use super::unchecked::{Check, Unchecked};
-use super::words::{for_command, in_words};
+use super::words::{for_command, in_words, rest_notice};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
@@ -124,7 +124,11 @@ fn lowerable_finding(
             let alter = tools.topic_configs("--alter", name);
             format!("{alter} --add-config {RETENTION_BYTES}={}", limit.original)
         });
-    let remedy = format!("lower it:\n{}", Vec::from_iter(commands).join("\n"));
+    let remedy = format!(
+        "lower it:\n{}{}",
+        Vec::from_iter(commands).join("\n"),
+        rest_notice(topics.len())
+    );
     Some(Finding::new(Severity::Note, Code::RetentionRaised, text, remedy).about(topics))
 }
 

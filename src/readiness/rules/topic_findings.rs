@@ -20,7 +20,9 @@ use super::processes::await_mirroring;
 use super::recreated::replacement_finding;
 use super::topics::{AffectedTopics, TopicSurvey};
 use super::undo::{revived_on, unfinished_undo_finding};
-use super::words::{TOPICS_IN_COMMAND, for_command, in_command, in_words, topic_command};
+use super::words::{
+    TOPICS_IN_COMMAND, for_command, in_command, in_words, rest_notice, topic_command,
+};
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::verdict::Finding;
@@ -174,7 +176,7 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
                  nothing is being mirrored"
             );
             let remedy = facts.pairing.map(|pairing| {
-                let start = |mirror: &Arc<str>| pairing.start_step(mirror, for_command(topics));
+                let start = |mirror: &Arc<str>| pairing.start_step(mirror, topics);
                 pairing.names.starts(start).join("\n")
             });
             Finding::new(Blocker, Code::Undecided, text, remedy.unwrap_or_default())
@@ -244,7 +246,7 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
 /// direction. The operator can start mirroring them or delete them.
 fn start_or_delete(facts: &MirrorFacts<'_>, text: String, topics: &[Arc<str>]) -> Finding {
     let start = match facts.pairing {
-        Some(pairing) => pairing.start_step(facts.mirror, for_command(topics)),
+        Some(pairing) => pairing.start_step(facts.mirror, topics),
         None => format!("run {}", topic_command(facts, "start", topics)),
     };
 
@@ -285,7 +287,10 @@ fn commands_that_add_partitions(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) ->
             "{tool} --alter --topic {topic} --partitions {partitions}"
         ))
     });
-    commands.collect()
+    let rest = rest_notice(topics.len());
+    commands
+        .chain(rest.lines().skip(1).map(str::to_owned))
+        .collect()
 }
 
 /// The topics on one cluster that a remedy may suggest deleting.

@@ -11,7 +11,7 @@ use truemirror_domain::state_topic::retention::RETENTION_MS;
 use truemirror_domain::state_topic::size_limit::SuspendedLimit;
 
 use super::unchecked::{Check, Unchecked};
-use super::words::{TOPICS_IN_COMMAND, for_command, in_words};
+use super::words::{TOPICS_IN_COMMAND, in_words, rest_notice};
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
@@ -65,8 +65,8 @@ pub(crate) fn unfinished_undo_finding(
     let remedy = format!(
         "to complete the undo, stop the clients of the new topic on {with_new}, and {}\n\
          to give up the old records instead, {}",
-        pairing.start_step(from_old, for_command(topics)),
-        pairing.start_step(from_new, for_command(topics))
+        pairing.start_step(from_old, topics),
+        pairing.start_step(from_new, topics)
     );
     Some(Finding::new(Severity::Blocker, Code::Undecided, text, remedy).about(topics))
 }
@@ -123,8 +123,9 @@ fn suspended_limit_finding(
     });
     let remedy = format!(
         "once the restored records are consumed, restore the limit, which deletes the older \
-         records:\n{}",
-        Vec::from_iter(commands).join("\n")
+         records:\n{}{}",
+        Vec::from_iter(commands).join("\n"),
+        rest_notice(limits.len())
     );
     Some(Finding::new(Severity::Note, Code::RetentionRaised, text, remedy).about(topics))
 }

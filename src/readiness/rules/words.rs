@@ -13,7 +13,7 @@ use crate::facts::mirror::MirrorFacts;
 /// The maximum number of topics named in one message.
 const TOPICS_IN_SENTENCE: usize = 5;
 
-/// The maximum number of topics in one command. The next report has the command for the rest.
+/// The maximum number of topics for which a remedy has commands of Kafka's tools.
 pub(crate) const TOPICS_IN_COMMAND: usize = 20;
 
 pub(crate) fn in_words(topics: &[Arc<str>]) -> String {
@@ -26,9 +26,21 @@ pub(crate) fn for_command(topics: &[Arc<str>]) -> &[Arc<str>] {
     topics.get(..TOPICS_IN_COMMAND).unwrap_or(topics)
 }
 
+/// The line to put after commands that cover only the first of `count` topics. Empty if they cover
+/// all.
+pub(crate) fn rest_notice(count: usize) -> String {
+    if count <= TOPICS_IN_COMMAND {
+        return String::new();
+    }
+    format!(
+        "\nthis covers {TOPICS_IN_COMMAND} of {count} topics; afterwards, the status has the \
+         commands for the next ones"
+    )
+}
+
 /// The value of `--topics`.
 pub(crate) fn in_command(topics: &[Arc<str>]) -> String {
-    for_command(topics).join(",")
+    topics.join(",")
 }
 
 /// The maximum number of groups named in one message.
@@ -75,4 +87,15 @@ pub(crate) fn topic_command(facts: &MirrorFacts<'_>, verb: &str, topics: &[Arc<s
         "truemirror {verb} --mirror {mirror} --topics {}",
         in_command(topics)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_for_only_the_first_topics_say_so() {
+        assert_eq!(rest_notice(20), "");
+        assert!(rest_notice(21).starts_with("\nthis covers 20 of 21 topics"));
+    }
 }

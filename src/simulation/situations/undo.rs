@@ -169,7 +169,9 @@ fn retention_stays_unlimited_for_the_old_copy_of_a_recreated_topic() {
 
         stage.operate(WEST, UNDO).await;
         assert_eq!(retention_ms(&stage.west), "-1");
-        stage.expect(WEST, "status", 1, RESTORE_RETENTION).await;
+        stage
+            .expect(WEST, "status --json", 1, RESTORE_RETENTION)
+            .await;
     });
 }
 

@@ -18,6 +18,7 @@ use truemirror_kafka::cluster::{Metadata, Topics};
 
 use super::context::Context;
 use super::events::{Effect, Effects, Event};
+use super::selection::Selection;
 use crate::access::denials::Denials;
 use crate::topics::step_error::StepError;
 
@@ -104,6 +105,40 @@ impl Endings {
         }
     }
 
+    /// Ends the partition states of the topics that the configuration has excluded before they were
+    /// ever mirrored, usually because they have failed. The mirror has changed nothing in such a
+    /// topic, and compares it again if it is selected again.
+    pub(super) fn end_excluded(
+        context: &Arc<Context>,
+        selection: &Selection,
+        effects: &mut Effects,
+    ) {
+        if !context.coordinates() || !context.states.all_know_notes() {
+            return;
+        }
+
+        let model = context.states.model();
+        let partitions = model.pick_partitions(&context.mirror, |_| Some(()));
+        let names = partitions.into_keys().map(|key| key.partition.topic);
+        let excluded: Vec<_> = BTreeSet::from_iter(names)
+            .into_iter()
+            .filter(|name| selection.is_outside(name) && context.record(name).is_none())
+            .filter(|name| !context.has_ended(name))
+            .map(|name| (name, None))
+            .collect();
+        if excluded.is_empty() {
+            return;
+        }
+
+        let context = Arc::clone(context);
+        effects.push(Effect::run(async move {
+            let ended = context.states.end_topics(&context.mirror, excluded).await;
+            Event::Written {
+                succeeded: ended.is_ok(),
+            }
+        }));
+    }
+
     /// Removes the stored switch and failover commands of topics that no longer exist. Such a
     /// command applies to the destination topic that it made writable. It therefore survives a
     /// rebuild of the other cluster, and is removed only when that topic is missing from the
@@ -161,7 +196,7 @@ async fn end(context: &Context, mut records: Records, has_source: bool) -> Resul
 
     let epochs = records
         .iter()
-        .map(|(name, record)| (Arc::clone(name), record.state_epoch));
+        .map(|(name, record)| (Arc::clone(name), Some(record.state_epoch)));
     context
         .states
         .end_topics(&context.mirror, epochs.collect())

@@ -785,6 +785,7 @@ impl TopicReconciler {
     fn handle_destination_listing(&mut self, source: Option<&Metadata>, destination: &Metadata) {
         self.endings
             .on_listed(&self.context, source, destination, &mut self.effects);
+        Endings::end_excluded(&self.context, &self.selection, &mut self.effects);
         for (_, topic) in self.topics.iter_mut() {
             let event = TopicEvent::DestinationListed {
                 source,

@@ -193,7 +193,7 @@ async fn replaying_rescued_records_works_with_the_documented_acls_and_clears_the
     let advice = format!("truemirror replay --mirror test --topics {topic}\n");
     assert!(status.contains(&advice), "{status}");
     assert_eq!(status.matches("truemirror replay").count(), 2, "{status}");
-    assert!(status.contains("despite its name"), "{status}");
+    assert!(status.contains("for an ordinary topic"), "{status}");
     assert!(status.contains("do not replay them"), "{status}");
 
     let (code, printed) = offline("replay", &file, &["--all"]).await;

@@ -17,7 +17,7 @@ use super::old_logs::old_log_findings;
 use super::rescued::needed_records;
 use crate::facts::mirror::MirrorFacts;
 use crate::finish::FinishScope;
-use crate::rules::words::{for_command, in_words};
+use crate::rules::words::{for_command, in_words, rest_notice};
 use crate::verdict::{Finding, Severity};
 
 /// The released versions that do not support `finish`, and would mistake it for a failover.
@@ -158,7 +158,7 @@ fn unwritable_topics(facts: &MirrorFacts<'_>, side: Side, due: &Finished) -> Vec
             Code::NotWritable,
             &fenced,
             &format!("{name} is active, but denies Write to all users"),
-            &format!("remove this ACL: {unfence}"),
+            &format!("remove this ACL: {unfence}{}", rest_notice(fenced.len())),
         ),
     ];
     findings.into_iter().flatten().collect()

@@ -45,6 +45,13 @@ pub(crate) fn left_topic_warnings(facts: &MirrorFacts<'_>, finished: &Finished) 
         })
     };
 
+    let (only_on_old, mut on_both): (Vec<_>, Vec<_>) = user_topics(facts, old)
+        .into_iter()
+        .partition(|name| facts.cluster(old.other()).lacks_topic(name));
+    on_both.retain(|name| {
+        !facts.setup.mirror.topics.filter.matches(name) && !finished.topics.contains_key(name)
+    });
+
     let unmoved = finished.active_on(old).cloned().collect();
     let warnings = [
         warning(
@@ -54,14 +61,19 @@ pub(crate) fn left_topic_warnings(facts: &MirrorFacts<'_>, finished: &Finished) 
         ),
         warning(
             format!("these topics exist only on {old_name}"),
-            topics_only_on(facts, old),
+            only_on_old,
+            "mirror and switch them",
+        ),
+        warning(
+            format!("these topics are not mirrored, so their records on {old_name} stay there"),
+            on_both,
             "mirror and switch them",
         ),
     ];
     warnings.into_iter().flatten().collect()
 }
 
-fn topics_only_on(facts: &MirrorFacts<'_>, side: Side) -> Vec<Arc<str>> {
+fn user_topics(facts: &MirrorFacts<'_>, side: Side) -> Vec<Arc<str>> {
     let listed = facts
         .cluster(side)
         .metadata()
@@ -72,6 +84,5 @@ fn topics_only_on(facts: &MirrorFacts<'_>, side: Side) -> Vec<Arc<str>> {
             may_be_mirrored(name, topic.is_internal) && ***name != *facts.setup.state_topic
         })
         .map(|(name, _)| Arc::clone(name))
-        .filter(|name| facts.cluster(side.other()).lacks_topic(name))
         .collect()
 }

@@ -105,7 +105,7 @@ impl<'s> Surveyor<'s> {
                 is_superuser: false,
             },
             other_principal: other_principal.as_deref(),
-            is_standby_reader: &|principal| settings.standby_readers.matches(principal),
+            is_standby_reader: &|principal| settings.standby_readers.matches_principal(principal),
         };
 
         // A new principal of truemirror looks like an application at first, and may be denied.
