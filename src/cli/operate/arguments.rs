@@ -351,7 +351,8 @@ pub struct DirectionArgs {
 #[derive(Debug)]
 pub struct RouteArgs {
     pub(super) config: PathBuf,
-    /// Whether the command line has `--config`, in which case the file must be valid.
+    /// Whether the operator has named the file, in which case it must be valid. `--server`
+    /// overrides a file that only the environment names.
     pub(super) is_config_given: bool,
     /// Whether the command line or the environment sets `--server`.
     pub(super) is_server_given: bool,
@@ -383,10 +384,16 @@ impl Args for RouteArgs {
 impl FromArgMatches for RouteArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let config = matches.get_one::<PathBuf>("config");
+        let is_server_given = matches.value_source("server") != Some(ValueSource::DefaultValue);
+        let is_config_given = match matches.value_source("config") {
+            Some(ValueSource::CommandLine) => true,
+            Some(ValueSource::EnvVariable) => !is_server_given,
+            _ => false,
+        };
         Ok(Self {
             config: config.cloned().unwrap_or_default(),
-            is_config_given: matches.value_source("config") == Some(ValueSource::CommandLine),
-            is_server_given: matches.value_source("server") != Some(ValueSource::DefaultValue),
+            is_config_given,
+            is_server_given,
         })
     }
 

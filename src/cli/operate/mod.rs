@@ -16,6 +16,7 @@ mod confirmation;
 mod consent;
 mod console;
 mod dead_process;
+mod deployment;
 mod describe;
 mod epochs;
 mod findings;

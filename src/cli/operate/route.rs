@@ -13,6 +13,7 @@ use truemirror_readiness::{Depth, Report, Verdict};
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
 use super::arguments::RouteArgs;
+use super::deployment::is_other_deployment;
 use super::findings::request_report;
 use super::server::{OperateError, ServerArgs};
 
@@ -26,6 +27,8 @@ pub(super) struct Route {
     pub(super) config: Option<Config>,
     /// The listeners from the command line and the configuration file, in order of preference.
     pub(super) listeners: Vec<ServerArgs>,
+    /// True if the operator has chosen the deployment by its file, and not by `--server`.
+    is_of_file: bool,
 }
 
 /// A process that has responded.
@@ -39,6 +42,7 @@ impl Route {
         let without_file = Self {
             config: None,
             listeners: vec![given.clone()],
+            is_of_file: false,
         };
         if args.is_server_given && !args.is_config_given {
             return Ok(without_file);
@@ -81,18 +85,41 @@ impl Route {
         Ok(Self {
             config: Some(config),
             listeners,
+            is_of_file: args.is_config_given && !args.is_server_given,
         })
     }
 
-    /// The most preferred listener that responds. If none does, the error of the first one.
+    /// Asks a process for the names of its mirrors. Fails if it belongs to another deployment.
+    async fn probe(&self, listener: ServerArgs) -> Result<Responder, OperateError> {
+        let responder = ask_for_names(listener).await?;
+        if let Some(config) = self.config.as_ref().filter(|_| self.is_of_file)
+            && Box::pin(is_other_deployment(config, &responder.report.mirrors)).await
+        {
+            return Err(OperateError::OtherDeployment(responder.listener.server));
+        }
+        Ok(responder)
+    }
+
+    /// The first process of the deployment to respond that runs `mirror`, among the route's
+    /// listeners and `more`.
+    pub(super) async fn running(&self, mirror: &str, more: Vec<ServerArgs>) -> Option<Responder> {
+        let listeners = more.into_iter().chain(self.listeners.clone());
+        let responses = listeners.map(|listener| self.probe(listener)).collect();
+        first_fitting(responses, |report| runs_mirror(report, mirror)).await
+    }
+
+    /// The most preferred listener that responds. If none does, the error of the first one, or of
+    /// one that belongs to another deployment.
     pub(super) async fn nearest(&self) -> Result<Responder, OperateError> {
+        let listeners = self.listeners.iter().cloned();
         let mut responses: FuturesOrdered<_> =
-            self.listeners.iter().cloned().map(ask_for_names).collect();
+            listeners.map(|listener| self.probe(listener)).collect();
 
         let mut first_error = None;
         while let Some(response) = responses.next().await {
             match response {
                 Ok(responder) => return Ok(responder),
+                Err(error @ OperateError::OtherDeployment(_)) => first_error = Some(error),
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
@@ -149,21 +176,21 @@ pub(crate) async fn find_listener(
 ) -> Result<ServerArgs, OperateError> {
     let route = Route::new(given, args)?;
 
-    let responder = if route.listeners.len() == 1 {
-        None
-    } else if let Some(mirror) = mirror {
-        first_responder(route.listeners.clone(), |report| {
-            runs_mirror(report, mirror)
-        })
-        .await
-    } else {
-        route.nearest().await.ok()
-    };
+    let preferred = route.listeners.first().unwrap_or(given).clone();
+    if route.listeners.len() == 1 && !route.is_of_file {
+        return Ok(preferred);
+    }
 
-    Ok(match responder {
-        Some(responder) => responder.listener,
-        None => route.listeners.first().unwrap_or(given).clone(),
-    })
+    if let Some(mirror) = mirror
+        && let Some(responder) = route.running(mirror, Vec::new()).await
+    {
+        return Ok(responder.listener);
+    }
+    match route.nearest().await {
+        Ok(responder) => Ok(responder.listener),
+        Err(error @ OperateError::OtherDeployment(_)) => Err(error),
+        Err(_) => Ok(preferred),
+    }
 }
 
 /// Asks all listeners concurrently, and returns the first to respond with a report that `fits`.

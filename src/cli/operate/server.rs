@@ -183,6 +183,14 @@ pub enum OperateError {
     #[doc(hidden)]
     #[error("{0}")]
     Elsewhere(String),
+    /// The listener of the configuration file belongs to a process that mirrors other clusters.
+    #[doc(hidden)]
+    #[error(
+        "the truemirror process at {0} mirrors other clusters than this configuration file\n\
+         Nothing was changed. Give each deployment its own listener.bind, and start this one: \
+         truemirror run"
+    )]
+    OtherDeployment(Address),
     /// The operator did not confirm.
     #[error("nothing was changed")]
     Declined,

@@ -85,6 +85,7 @@ pub(crate) async fn find_target(
             let verdicts = responder.report.mirrors.clone();
             (Some(responder), verdicts)
         }
+        Err(error @ OperateError::OtherDeployment(_)) => return Err(error),
         Err(error) => match (&route.config, sufficient_name) {
             (Some(config), _) if route_args.is_config_given || sufficient_name.is_none() => {
                 let verdicts =
@@ -204,6 +205,9 @@ fn only_match(
         return Ok(only.clone());
     }
 
+    if let Some(text) = failback_advice(verdicts, name, choice) {
+        return Err(OperateError::Choice(text));
+    }
     if verdicts.is_empty() {
         let text =
             "the process runs an older version, which requires --mirror and does not support --to";
@@ -222,6 +226,28 @@ fn only_match(
         text.push_str(&format!("\n  {flags}   (from {from} to {to})"));
     }
     Err(OperateError::Choice(text))
+}
+
+/// Explains the failback, if `--to` names a cluster that is only the source of one-way mirrors.
+fn failback_advice(verdicts: &[Verdict], name: Option<&str>, choice: Choice<'_>) -> Option<String> {
+    let to = choice.destination()?;
+    if verdicts
+        .iter()
+        .any(|verdict| verdict.destination.name == to)
+    {
+        return None;
+    }
+
+    let mut named = verdicts
+        .iter()
+        .filter(|verdict| name.is_none_or(|name| verdict.mirror == name));
+    let forward = named.find(|verdict| verdict.source.name == to)?;
+    let from = &forward.destination.name;
+    Some(format!(
+        "nothing mirrors from {from} to {to}, so topics cannot move there. Nothing was changed.\n\
+         A failback needs a reverse mirror, which first copies the newer records to {to}. Follow \
+         docs/runbook/way-back.md, which starts with: truemirror reverse"
+    ))
 }
 
 /// For a pair: fails if the clients would move to an unreachable cluster, and warns if an
@@ -285,9 +311,8 @@ async fn find_process(
     let mirror = &verdict.mirror;
     let processes = verdict.processes.as_deref();
 
-    let listeners = [member_listeners(verdict, listener), route.listeners.clone()].concat();
-    if let Some(responder) = first_responder(listeners, |report| runs_mirror(report, mirror)).await
-    {
+    let members = member_listeners(verdict, listener);
+    if let Some(responder) = route.running(mirror, members).await {
         return Ok(responder);
     }
 
