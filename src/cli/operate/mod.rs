@@ -30,6 +30,7 @@ mod list;
 mod members;
 mod messages;
 mod outside_positions;
+mod paragraphs;
 mod question;
 mod removals;
 mod roles;

@@ -13,15 +13,15 @@ use truemirror_preflight::survey;
 use truemirror_readiness::{
     Depth, Finding, Report, Severity, Verdict, cut_off_process, growing_lag,
 };
-use truemirror_terminal::output::{grouped, to_json};
+use truemirror_terminal::output::to_json;
 
 use super::arguments::StatusArgs;
 use super::commit_age;
 use super::console::print;
 use super::dead_process;
 use super::findings::request_report;
-use super::layout::{ends_with_kafka_tool, labelled};
 use super::members::gather;
+use super::paragraphs::findings_text;
 use super::roles::finished;
 use super::roles::shares;
 use super::roles::{both_active, direction};
@@ -30,8 +30,8 @@ use super::server::{OperateError, ServerArgs};
 use super::watch::watch;
 use crate::exit;
 
-/// The maximum number of findings shown.
-const SHOWN_FINDINGS: usize = 10;
+/// The status is shortened to this many lines.
+const SCREEN_LINES: usize = 30;
 
 /// A cluster that takes longer than this counts as unreachable.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -248,17 +248,9 @@ impl Status {
                 .filter_map(finished),
         );
 
-        let findings = self.findings();
-        parts.extend(paragraphs(findings.iter().copied().take(SHOWN_FINDINGS)));
-        match findings.len() {
-            0 => parts.push("No action needed.".to_owned()),
-            1..=SHOWN_FINDINGS => {}
-            count => parts.push(format!(
-                "There are {count} findings in total. To see all of them, run: truemirror status \
-                 --json"
-            )),
-        }
-
+        let summary = parts.join("\n\n");
+        let room = SCREEN_LINES.saturating_sub(summary.lines().count() + 1);
+        parts.push(findings_text(&self.findings(), room));
         parts.join("\n\n") + "\n"
     }
 }
@@ -273,55 +265,9 @@ fn follows_from_failure(finding: &Finding, verdict: &Verdict) -> bool {
     finding.is(Code::FirstCopy) && finding.topics.iter().all(is_failed)
 }
 
-/// Formats the findings as paragraphs. Findings with the same remedy share a paragraph, which gives
-/// the remedy once.
-fn paragraphs<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> Vec<String> {
-    let mut paragraphs = Vec::new();
-    for (first, others) in grouped(findings, |finding| &finding.remedy) {
-        let mut rows: Vec<_> = [first].into_iter().chain(others).map(finding_row).collect();
-        rows.push(labelled("  to do", &first.remedy));
-        paragraphs.push(rows.join("\n"));
-    }
-    paragraphs
-}
-
-/// Formats one finding. Its code goes at the end of the first line, because later lines may end
-/// with a command to copy. If the first line does too, the code gets a line of its own.
-fn finding_row(finding: &Finding) -> String {
-    let (fact, details) = finding.text.split_once('\n').unwrap_or((&finding.text, ""));
-    let separator = if ends_with_kafka_tool(fact) {
-        '\n'
-    } else {
-        ' '
-    };
-    let text = format!("{fact}{separator}[{}]\n{details}", finding.code);
-    let label = match finding.severity {
-        Severity::Blocker => "BLOCKER",
-        Severity::Wait => "WAITING",
-        Severity::ActionNeeded => "ACTION",
-        Severity::Note => "NOTE",
-    };
-    labelled(label, &text)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn findings_with_the_same_remedy_share_one_paragraph() {
-        let findings = [
-            Finding::new(Severity::Blocker, Code::NoProcess, "a\nb", "start"),
-            Finding::new(Severity::Wait, Code::NotCopied, "c", "start"),
-        ];
-        let lines = [
-            "BLOCKER   a [no-process]",
-            "          b",
-            "WAITING   c [not-copied]",
-            "  to do   start",
-        ];
-        assert_eq!(paragraphs(&findings), [lines.join("\n")]);
-    }
 
     #[test]
     fn the_worst_finding_sets_the_exit_code_and_the_output_fits_on_one_screen() {
@@ -342,7 +288,10 @@ mod tests {
             );
             let text = status.text();
             assert_eq!(status.exit_code(), code);
-            assert!(text.contains(words) && text.lines().count() <= 40, "{text}");
+            assert!(
+                text.contains(words) && text.lines().count() <= SCREEN_LINES,
+                "{text}"
+            );
         }
     }
 }

@@ -58,12 +58,13 @@ function toDo(partitions, obstacles, remedies, server) {
 /** A remedy in which backticks mark commands. No full stop follows a command. */
 const remedyLine = (remedy, scope) => element("p", { class: "reason" }, element("b", {}, "What to do: "), marked(remedy, scope), remedy.endsWith("`") ? "" : ".");
 
-function obstacle({ words, remedy, plainRemedy, isBad, about }, server) {
+function obstacle({ title, words, remedy, plainRemedy, isBad, about }, server) {
   const scope = { ...about, server };
   return element(
     "li",
     { class: isBad ? "bad" : "warn" },
-    element("p", { class: "reason" }, withCommands(words, scope)),
+    title ? element("p", {}, element("b", {}, withCommands(title, scope))) : null,
+    words ? element("p", { class: "reason" }, withCommands(words, scope)) : null,
     remedy && remedyLine(remedy, scope),
     plainRemedy && element("p", { class: "reason" }, element("b", {}, "What to do: "), withCommands(plainRemedy, scope)),
   );

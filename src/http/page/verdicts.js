@@ -133,5 +133,8 @@ const findingsOf = (verdicts) =>
   verdicts.flatMap((verdict) =>
     verdict.findings
       .filter((finding) => finding.severity !== "note" && !followsFromFailure(verdict, finding))
-      .map((finding) => ({ words: finding.text, plainRemedy: finding.remedy, isBad: isFault(verdict, finding), about: {} })),
+      .map((finding) => {
+        const [title, ...details] = finding.text.split("\n");
+        return { title, words: details.join("\n"), plainRemedy: finding.remedy, isBad: isFault(verdict, finding), about: {} };
+      }),
   );

@@ -16,11 +16,13 @@ mod commands;
 mod cut_off_process;
 mod damage;
 mod deleted_copies;
+mod exclusions;
 mod failed_disk;
 mod failed_reads;
 mod failovers;
 mod fences;
 mod kept_records;
+mod large_disaster;
 mod living_cluster;
 mod log_starts;
 mod lost_data;
@@ -50,6 +52,7 @@ const REWRITE: &str = "UPDATE_GENERATED=1 tests/run quick stored_outputs";
 
 /// The functions that set up the situations.
 mod arranged {
+    pub(super) use super::large_disaster::pair_after_a_large_disaster;
     pub(super) use super::migration::{
         migration_by_a_pair, migration_by_one_mirror, missing_permissions,
         topic_that_the_standby_excludes,
@@ -91,6 +94,7 @@ situations! {
     pair_with_a_write_on_the_standby,
     pair_with_a_group_on_the_standby,
     pair_after_a_repair,
+    pair_after_a_large_disaster,
     conflict,
     silent_active_cluster,
     silent_standby,
