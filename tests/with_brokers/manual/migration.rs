@@ -64,7 +64,11 @@ impl Migration {
             old.add_bystander(Access::OwnAcls),
             new.add_bystander(Access::OwnAndTesterAcls)
         );
-        let mut terminal = Terminal::new(&old.kafka);
+        Box::pin(Self::start_on(old, new)).await
+    }
+
+    async fn start_on(old: Site, new: Site) -> Self {
+        let mut terminal = Terminal::new(&new.kafka);
         old.add_to(&mut terminal).await;
         new.add_to(&mut terminal).await;
 
@@ -311,8 +315,75 @@ mod long {
 
     use super::*;
     use crate::support::checker::read_all;
+    use crate::support::kafka::ClusterOptions;
     use crate::support::producer::TestRecord;
     use crate::support::steps::produce;
+
+    /// Runs only the commands of the guide, and pastes only a setting that one of them prints.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn teams_migrate_from_zookeeper_to_a_shared_cluster_that_has_one_of_their_topic_names() {
+        let on_zookeeper = |options: ClusterOptions| {
+            let options = ClusterOptions {
+                kafka_version: "2.8.2".into(),
+                ..options.with_zookeeper()
+            };
+            options.with(
+                "authorizer.class.name",
+                "kafka.security.authorizer.AclAuthorizer",
+            )
+        };
+        let users = TEAMS.map(|team| team.name);
+        let (old, mut new) = tokio::join!(
+            Site::start_with("old", &users, on_zookeeper),
+            Site::start("new", &users)
+        );
+        new.add_bystander(Access::OwnAndTesterAcls).await;
+        old.kafka.create_topic(PAYROLL, 1, 1, &[]).await;
+        produce(&old.kafka, PAYROLL, 0, &[TestRecord::new("a", "on old")]).await;
+
+        let mut migration = Box::pin(Migration::start_on(old, new)).await;
+        let mut page = Page::read(PAGE);
+        migration.terminal.run(&page.step("init")).await;
+        migration.use_free_ports(CONFIG, "");
+
+        let terminal = &migration.terminal;
+        let grants_and_check = page.step("--grants").command + " || true";
+        let checked = terminal.enter(&grants_and_check).await;
+        let setting = Regex::new(r#"set mirror\.topics\.(exclude = \[.*"\])"#).unwrap();
+        let exclusion = &setting.captures(&checked).expect(&checked)[1];
+        terminal.edit(CONFIG, |file| file.set_lines("mirror.topics", exclusion));
+        terminal.wait_for("truemirror check").await;
+
+        migration
+            .new
+            .start_truemirror(terminal, &page.step("run").command);
+        terminal.wait_for(&page.step("status").command).await;
+        terminal
+            .enter(&page.step("describe --groups").command)
+            .await;
+        terminal.enter(&page.step("--dry-run").command).await;
+
+        for (wave, team) in TEAMS.into_iter().enumerate() {
+            let application = &mut migration.applications[wave];
+            application.stop().await;
+            let switch = page.step("switch").command + " --yes";
+            migration.terminal.enter(&switch).await;
+            application.start(&migration.new.kafka);
+
+            if team.name == SHOP.name {
+                for step in ["verify", "--remove"] {
+                    migration.terminal.enter(&page.step(step).command).await;
+                }
+                page.step("status");
+            }
+        }
+
+        let finish = page.step("finish").command + " --yes";
+        let finished = migration.terminal.enter(&finish).await;
+        assert!(finished.contains("stay there: payroll"), "{finished}");
+        migration.assert_each_record_arrived_once().await;
+        migration.new.check_bystander().await;
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn three_teams_migrate_to_a_new_cluster_with_mirrors_configured_in_both_directions() {
@@ -388,9 +459,18 @@ mod long {
             .wait_for("grep 'of orders-0' <(truemirror status)")
             .await;
         let task = terminal.enter("! truemirror status").await;
-        let step = Regex::new(r"\d\. [^:]*:\s+(truemirror .*)").unwrap();
+        let step = Regex::new(r"(?:\d\.|then) [^:]*:\s+(truemirror .*)").unwrap();
         let steps = Vec::from_iter(step.captures_iter(&task).map(|found| found[1].to_owned()));
-        let [reverse, grants, run, recover, replay, finish, delete] = steps.try_into().unwrap();
+        let [
+            reverse,
+            grants,
+            run,
+            preview,
+            recover,
+            replay,
+            finish,
+            delete,
+        ] = steps.try_into().unwrap();
 
         terminal.enter(&reverse).await;
         terminal.edit("back.toml", |file| {
@@ -402,6 +482,7 @@ mod long {
         terminal
             .wait_for("grep -E 'FAILED|diverged' <(truemirror describe --config back.toml)")
             .await;
+        terminal.enter(&preview).await;
         terminal.enter(&recover).await;
         terminal
             .wait_for("grep 'rescue-topic' <(truemirror status)")
