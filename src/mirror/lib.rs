@@ -57,8 +57,7 @@ use tracing::warn;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::append::{AppendMachine, Effect, EndRead, PRODUCER_EXPIRATION};
 use truemirror_domain::partition::{Event, State};
-use truemirror_domain::side::BySide;
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 
 use self::append::{Appenders, Markers, OverlappedMarkers, Reads, StuckWatermarks};
 use self::bulk::BulkFills;

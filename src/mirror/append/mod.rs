@@ -21,7 +21,6 @@ mod stuck_watermarks;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::throttles::Throttles;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use truemirror_config::Acks;
@@ -48,6 +47,7 @@ use super::memory::Memory;
 use super::partition::{Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
 use super::response::{BatchOutcome, Joined, OthersResponse, Produced, SentBatch};
+use crate::throttles::Throttles;
 
 #[derive(Debug)]
 pub(super) struct Appenders {

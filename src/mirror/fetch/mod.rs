@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::throttles::Throttles;
 use tokio::time::Instant;
 use tracing::debug;
 use truemirror_domain::error_chain::chain;
@@ -37,6 +36,7 @@ use super::memory::Memory;
 use super::partition::{Entry, Partition, Partitions};
 use super::rate_limit::{RateLimit, SharedPace};
 use super::response::{FetchEnd, Recoded, Requested};
+use crate::throttles::Throttles;
 
 /// How long a fetcher pauses after an early, empty response.
 const EMPTY_PAUSE: Duration = Duration::from_millis(50);

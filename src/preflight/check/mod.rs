@@ -39,8 +39,7 @@ mod topics;
 mod transactions;
 mod write_fence;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
