@@ -251,9 +251,10 @@ mod long {
             "WARN",
             "transaction.max.timeout.ms is 900000 on new and 3600000 on old",
         );
-        tenant.run_as_predicted(&report, &["orders"]).await;
 
         let terminal = &tenant.terminal;
+        tenant.new.start_truemirror(terminal, "truemirror run");
+        arrives(&tenant.old.kafka, &tenant.new.kafka, &["orders"]).await;
         terminal
             .wait_for("grep 'holds back 2 of the ACLs' <(truemirror status | tr -s ' \\n' ' ')")
             .await;
