@@ -2,17 +2,17 @@
 //! outages. truemirror has no permissions until a step of a page grants them.
 
 use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
 
 use super::bystander::{Access, Bystander};
 use super::terminal::{CONFIG, Running, Terminal};
 use crate::security::acls::{ALLOW, LITERAL, TOPIC, WRITE, create, rule};
 use crate::support::kafka::{ClusterOptions, KafkaCluster};
 use crate::support::process::free_port;
-use crate::support::producer::records;
+use crate::support::producer::{Producer, ProducerOptions, records};
 use crate::support::proxy::Mode;
 use crate::support::security::{PASSWORD, add_scram_user, with_sasl};
 use crate::support::settings::Settings;
-use crate::support::steps::produce;
 
 pub(super) const ORDERS: &str = "orders";
 pub(super) const CANARY: &str = "canary";
@@ -181,6 +181,20 @@ impl Site {
 
     /// The count is also the seed, so calls with different counts write different records.
     pub(super) async fn write_orders(&self, count: usize) {
-        produce(&self.kafka, ORDERS, 0, &records(count as u64, count)).await;
+        // The manual shows the size of these records. It depends on the differences between their
+        // timestamps and on the number of batches, so neither may vary with the machine's load.
+        let mut orders = records(count as u64, count);
+        let now = truemirror_host::wall_clock_ms();
+        for order in &mut orders {
+            order.timestamp = Some(now);
+        }
+        let one_batch = ProducerOptions {
+            linger: Duration::from_secs(10),
+            batch_num_messages: count,
+            ..ProducerOptions::default()
+        };
+
+        let producer = Producer::new(&self.kafka.direct_bootstrap(), &one_batch).await;
+        producer.produce(ORDERS, 0, &orders).await;
     }
 }
