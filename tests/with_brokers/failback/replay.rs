@@ -185,9 +185,13 @@ async fn replaying_rescued_records_works_with_the_documented_acls_and_clears_the
     for name in topics {
         topic_command(&mut daemon, "start", name).await;
     }
+    // Until both topics are mirrored completely, `status` has further findings, and shortens the
+    // advice to fit on a screen.
     for name in topics {
         wait_in(&mut daemon, name, 0, "MIRRORING").await;
+        wait_in(&mut daemon, name, 1, "MIRRORING").await;
     }
+    arrives(active, standby, &topics).await;
 
     let status = text(&operate(&mut daemon, &["status"]).await.stdout);
     let advice = format!("truemirror replay --mirror test --topics {topic}\n");
