@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
@@ -44,8 +44,8 @@ pub struct ConnectionOptions {
     /// The maximum memory to reserve for a response before its bytes arrive, unless the caller
     /// specifies another size.
     pub expected_bytes: usize,
-    /// The maximum number of requests in flight. Further requests fail with
-    /// [`RequestError::QueueFull`].
+    /// The maximum number of requests in flight. A further [`Connection::call`] waits for room, and
+    /// a further [`Connection::enqueue`] fails with [`RequestError::QueueFull`].
     pub max_in_flight: usize,
 }
 
@@ -372,7 +372,8 @@ impl Connection {
         )
     }
 
-    /// Queues `request` and waits for its response.
+    /// Queues `request` and waits for its response. If the queue is full, it first waits for room,
+    /// for at most `timeout`.
     ///
     /// # Errors
     /// See [`RequestError`]. [`RequestError::outcome_unknown`] tells whether the broker may have
@@ -382,7 +383,21 @@ impl Connection {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
-        self.enqueue(request, timeout).await
+        let link = &self.handle.link;
+        let deadline = Instant::now() + timeout;
+        loop {
+            let outcome = self.enqueue(request, timeout).await;
+            if !matches!(outcome, Err(RequestError::QueueFull { .. })) {
+                return outcome;
+            }
+
+            tokio::select! {
+                biased;
+                () = link.ended.cancelled() => {}
+                () = sleep_until(deadline) => return outcome,
+                () = link.has_room.notified() => {}
+            }
+        }
     }
 
     /// True until the connection is poisoned.

@@ -94,6 +94,8 @@ pub(super) struct Link {
     state: Mutex<LinkState>,
     /// The earliest deadline may have changed.
     pub(super) deadlines_changed: Notify,
+    /// A response has made room for another request.
+    pub(super) has_room: Notify,
     /// A handle asks the task to close the connection.
     pub(super) close: Notify,
     /// The connection has ended.
@@ -312,6 +314,7 @@ async fn read_responses(
             waiter.ok_or(LostReason::Unexpected { answered, expected })?
         };
         (waiter.complete)(link, Ok(reader.rest()));
+        link.has_room.notify_one();
     }
 }
 

@@ -99,7 +99,7 @@ async fn requests_are_sent_in_call_order_and_responses_reach_their_callers() {
         })
         .collect();
     let too_many = connection
-        .call(&ListOffsetsRequest::default(), SECOND)
+        .enqueue(&ListOffsetsRequest::default(), SECOND)
         .await;
     let too_many = too_many.unwrap_err();
     assert!(matches!(
@@ -110,6 +110,24 @@ async fn requests_are_sent_in_call_order_and_responses_reach_their_callers() {
     for (number, pending) in (1..=8).zip(pending) {
         assert_eq!(pending.await.unwrap().throttle_time_ms, -number);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_waits_for_room_in_a_full_queue() {
+    let (connection, _broker) = connected(|asked| {
+        let request: ListOffsetsRequest = asked.is::<ListOffsetsRequest>().then(|| asked.body())?;
+        Some(asked.answer::<ListOffsetsRequest>(&offsets_answer(-request.replica_id.0)))
+    })
+    .await;
+
+    let calls = (1..=300).map(async |number| {
+        let request = ListOffsetsRequest {
+            replica_id: BrokerId(number),
+            ..Default::default()
+        };
+        -connection.call(&request, SECOND).await.unwrap().throttle_time_ms
+    });
+    assert_eq!(futures::future::join_all(calls).await, Vec::from_iter(1..=300));
 }
 
 /// Calls a function when its connection drops it.
