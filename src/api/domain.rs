@@ -166,9 +166,9 @@ pub mod shard {
 }
 
 pub mod silence {
-    pub use truemirror_domain::failover::source_liveness::{
-        RECORDS, REFUSED, SILENT, Silence, is_known_dead,
-    };
+    pub use truemirror_domain::failover::source_liveness::{RECORDS, SILENT};
+
+    pub use crate::legacy::silence::{REFUSED, Silence, is_known_dead};
 }
 
 pub mod state {

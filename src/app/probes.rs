@@ -5,7 +5,6 @@
 //! A process that runs alone sends no probes. `domain::assign::paths` decides who gets the work.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +14,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 use truemirror_domain::assign::offers::{Duty, Paths, Target};
-use truemirror_domain::assign::paths::{PathWatch, is_broken_for_all};
-use truemirror_domain::failover::source_liveness::SILENT;
+use truemirror_domain::assign::paths::PathWatch;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -171,18 +169,6 @@ impl Probes {
             .iter()
             .all(|(target, has_failed)| *has_failed || !is_broker(target));
 
-        // If no process can reach the source, mark it as failed immediately. Otherwise the failure
-        // would only surface when a fetch hits the request timeout, and a failover would wait that
-        // long.
-        if is_silent
-            && contact.reachable
-            && contact.since_last_answer > Some(SILENT)
-            && is_broken_for_all(&self.view.group.offers(), &source)
-        {
-            let error = io::Error::other("no process can reach any broker");
-            mirror.source_contact.failed(&error);
-        }
-
         // An open connection still responds to probes after a password change. So the source also
         // counts as unreachable if another request has failed.
         let is_lost = is_silent || contact.error.is_some();
@@ -241,14 +227,19 @@ impl Probes {
         }
     }
 
-    /// True if a request to the source has failed here, or if the source has not responded recently
+    /// True if a request or a probe has failed here, or if the source has not responded recently
     /// while a switch or failover is making topics writable.
     fn may_be_unreachable(&self, mirror: &MirrorView) -> bool {
         let contact = mirror.source_contact.view();
         let is_quiet = contact
             .since_last_answer
             .is_none_or(|since| since > ASK_OTHERS_INTERVAL);
-        contact.error.is_some() || (is_quiet && self.is_stopping(&mirror.configured.name))
+        let silence = mirror.source_contact.silence();
+        contact.error.is_some()
+            || silence
+                .since_unanswered_probe
+                .is_some_and(|age| age < silence.lasted)
+            || (is_quiet && self.is_stopping(&mirror.configured.name))
     }
 
     /// True while a switch or failover is making a topic of the mirror writable.

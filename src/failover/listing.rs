@@ -10,7 +10,8 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::recreate::OnDivergence;
-use truemirror_domain::failover::additions::{Listing, NO_RESPONSE_TIMEOUT};
+use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::failover::source_liveness::LAST_TRY;
 use truemirror_domain::standing::{Standing, TopicClaims};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
@@ -20,9 +21,6 @@ use truemirror_kafka::cluster::{Lane, Metadata, Topics};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::{LogEnds, by_leader};
 use truemirror_sync::jobs::context::MirrorContext;
-
-/// The shorter timeout for a source that was already unreachable.
-const UNREACHABLE_SOURCE_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The timeout for a listing. The operator waits for it.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,30 +38,25 @@ pub struct Lister {
 }
 
 impl Lister {
-    /// Returns the selected source topics. The result is `Gone` if the source was already
-    /// unreachable and still is, or has been replaced by another cluster. It is `Unknown` if only
-    /// this request failed.
+    /// Returns the selected source topics. The result is `Gone` if the source is down, or has been
+    /// replaced by another cluster. It is `Unknown` if only this request failed.
     pub async fn list(&self) -> Listing {
-        let contact = self.context.source_contact.view();
-        let is_long_silent = contact
-            .since_last_answer
-            .is_none_or(|since| since > NO_RESPONSE_TIMEOUT);
-        let was_gone = contact.error.is_some() && is_long_silent;
-
-        let time_limit = if was_gone {
-            UNREACHABLE_SOURCE_TIMEOUT
+        let contact = &self.context.source_contact;
+        let time_limit = if contact.is_down() {
+            LAST_TRY
         } else {
             LISTING_TIMEOUT
         };
+
         let response = timeout(time_limit, self.context.source.refresh(Topics::All)).await;
         match response {
             Ok(Ok(source)) if self.is_another_cluster(&source) => Listing::Gone,
             Ok(Ok(source)) => {
-                self.context.source_contact.answered();
+                contact.answered();
                 self.selector.catch_up(&self.context.source).await;
                 Listing::Topics(self.selected_topics(&source))
             }
-            _ if was_gone => Listing::Gone,
+            _ if contact.is_down() => Listing::Gone,
             _ => Listing::Unknown,
         }
     }

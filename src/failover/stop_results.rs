@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
-use truemirror_domain::failover::additions::NO_RESPONSE_TIMEOUT;
 use truemirror_domain::failover::loss::Loss;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -194,13 +193,12 @@ impl ResultJob {
         stopped
     }
 
-    /// Returns false if the source has not responded recently or during the stop. It is then not
+    /// Returns false if the source is down, and has not responded during the stop. It is then not
     /// queried, so that the result of a failover is not delayed by another timeout.
     fn may_source_respond(&self, stops: &BTreeMap<Arc<str>, StopNote>, stopped: &Stopped) -> bool {
-        let since_last_answer = self.context.source_contact.view().since_last_answer;
         let mut partitions = stopped.values();
 
-        since_last_answer.is_some_and(|since| since < NO_RESPONSE_TIMEOUT)
+        !self.context.source_contact.is_down()
             || stops.values().any(|stop| stop.source_has_answered)
             || partitions.any(|partition| partition.source_end_offset.is_some())
     }

@@ -14,6 +14,7 @@ pub(crate) mod reasons;
 pub(crate) mod renamed;
 pub(crate) mod restore;
 pub(crate) mod security;
+pub(crate) mod silence;
 pub(crate) mod takeover;
 pub(crate) mod tasks;
 pub(crate) mod verify;

@@ -401,7 +401,7 @@ impl Mirror {
             }
             PartitionAction::Advance => match partition.state() {
                 State::Stopping { .. } => {
-                    stop::end_abandoned_wait(partition, cx, effects);
+                    stop::end_futile_wait(partition, cx, effects);
                     gaps::advance_stop(partition, cx, effects);
                     let is_in_backlog = self.fetchers.is_in_backlog(partition);
                     let inputs = stop::inputs(partition, is_in_backlog, cx);

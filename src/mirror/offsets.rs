@@ -7,21 +7,15 @@ use std::time::Duration;
 use truemirror_domain::partition::SourceEnds;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
-use truemirror_kafka::network::errors::is_connection_refused;
 use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::offsets::log_ends::{EndsError, EndsResult, LogEnds};
+use truemirror_kafka::offsets::log_ends::{EndsResult, LogEnds};
 
 /// The timeout for these small requests. After it, they are retried on a new connection.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why the end offsets of a source log could not be read.
+/// The end offsets of a source log could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum EndOffsetsError {
-    /// The leader refuses connections.
-    Refused,
-    /// There was no response in time, an error, or no leader.
-    Unresponsive,
-}
+pub(crate) struct EndOffsetsError;
 
 fn in_any_epoch<K>(targets: &[(K, TopicPartition)]) -> Vec<(TopicPartition, LeaderEpoch)> {
     targets
@@ -96,10 +90,7 @@ pub(crate) async fn read_source_ends<K>(
             last_stable_offset,
             high_watermark,
         }),
-        Some(Err(EndsError::Connect { source: error, .. })) if is_connection_refused(&error) => {
-            Err(EndOffsetsError::Refused)
-        }
-        _ => Err(EndOffsetsError::Unresponsive),
+        Some(Err(_)) | None => Err(EndOffsetsError),
     };
     targets.into_iter().map(|(key, _)| (key, next())).collect()
 }

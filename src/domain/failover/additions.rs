@@ -6,12 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::failover::source_liveness::{RECORDS, SILENT};
+use crate::failover::source_liveness::RECORDS;
 use crate::state_topic::state::PartitionState;
 use crate::state_topic::values::Addition;
-
-/// A source whose metadata requests fail counts as down after this long without any response.
-pub const NO_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of reading the source's topic metadata for a stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +17,7 @@ pub enum Listing {
     Topics(BTreeMap<Arc<str>, i32>),
     /// The listing is late or has failed. The source may be alive.
     Unknown,
-    /// The source was unreachable before, and still is.
+    /// The source is down, or another cluster has replaced it.
     Gone,
 }
 
@@ -55,8 +52,7 @@ pub struct Wait {
     pub lasted: Duration,
     /// Time since the last response of the source; `None` before the first.
     pub unheard: Option<Duration>,
-    /// Listings of the source that have failed in a row since the stop.
-    pub failed_listings: u32,
+    pub is_source_down: bool,
     /// The source responded while the operator's switch or failover request was being handled,
     /// before this process saw the stop.
     pub has_answered_command: bool,
@@ -65,18 +61,15 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// Why the stop must continue without the new partitions; `None` while it waits. A single
-    /// failed request proves nothing, and a source that has responded during the stop gets the full
-    /// timeout.
+    /// Why the stop must continue without the new partitions; `None` while it waits. A source
+    /// that has responded during the stop gets the full timeout.
     pub fn is_over(self) -> Option<&'static str> {
         let unheard = self.unheard.unwrap_or(Duration::MAX);
         let has_answered = self.has_answered_command || unheard < self.lasted;
-        let is_unresponsive =
-            self.lasted > SILENT || (self.failed_listings > 1 && self.lasted > NO_RESPONSE_TIMEOUT);
 
         if self.is_abandoned {
             Some("an operator cancelled the wait")
-        } else if is_unresponsive && !has_answered {
+        } else if self.is_source_down && !has_answered {
             Some("the source is unreachable")
         } else if self.lasted > RECORDS {
             Some("the partitions did not become MIRRORING within a minute")
@@ -112,21 +105,19 @@ mod tests {
 
     #[test]
     fn the_wait_for_new_partitions_ends_if_the_source_is_down_or_after_a_minute() {
-        for (lasted, unheard, failed_listings, is_over) in [
-            (0, None, 5, false),
-            (2, None, 1, false),
-            (2, None, 2, true),
-            (2, Some(0), 2, false),
-            (9, Some(600), 0, false),
-            (11, Some(600), 0, true),
-            (30, Some(20), 9, false),
-            (59, Some(0), 0, false),
-            (61, Some(0), 0, true),
+        for (lasted, unheard, is_source_down, is_over) in [
+            (0, None, false, false),
+            (0, Some(600), true, true),
+            (11, Some(600), false, false),
+            (2, Some(0), false, false),
+            (30, Some(20), true, false),
+            (59, Some(0), false, false),
+            (61, Some(0), false, true),
         ] {
             let wait = Wait {
                 lasted: Duration::from_secs(lasted),
                 unheard: unheard.map(Duration::from_secs),
-                failed_listings,
+                is_source_down,
                 has_answered_command: false,
                 is_abandoned: false,
             };

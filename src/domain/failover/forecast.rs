@@ -8,7 +8,7 @@ use std::iter::Sum;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::failover::source_liveness::{GROUPS_WAIT, LISTING_WAIT, REFUSED, SILENT, VERDICT_WAIT};
+use crate::failover::source_liveness::{PROBE_TIMEOUT, SILENT};
 use crate::types::{ProducerId, TopicPartition};
 
 /// The forecast for one mirror.
@@ -26,8 +26,8 @@ pub struct Forecast {
     pub long_poll: Duration,
 }
 
-/// The estimated time from the start of a failover until all mirrored topics are writable, if the
-/// source is dead and the destination is healthy.
+/// The estimated time until all mirrored topics are writable, if the source dies just as a failover
+/// starts and the destination is healthy. Silence before the failover shortens it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StopTime {
     /// If the source's hosts reject connections.
@@ -42,20 +42,13 @@ impl StopTime {
     pub fn of(partitions: usize, long_poll: Duration) -> Self {
         const WORK: Duration = Duration::from_secs(1);
         const WORK_OF_PARTITION: Duration = Duration::from_micros(500);
-        // A failover gives up on an unresponsive source only when a request ends, so one more
-        // request can follow the timeout.
-        const LAST_REQUEST: Duration = Duration::from_secs(2);
 
         let work = WORK_OF_PARTITION.saturating_mul(u32::try_from(partitions).unwrap_or(u32::MAX));
-        // A failover lists the source's topics and syncs consumer offsets a last time. Both wait
-        // for a new connection, even if the source rejected the last one, so these waits count in
-        // both cases.
-        let common_time = long_poll
-            .saturating_add(LISTING_WAIT + GROUPS_WAIT + WORK)
-            .saturating_add(work);
+        let refused = long_poll.saturating_add(SILENT + WORK).saturating_add(work);
         Self {
-            refused: common_time.saturating_add(REFUSED),
-            silent: common_time.saturating_add(SILENT + LAST_REQUEST + VERDICT_WAIT),
+            refused,
+            // An owner notices that the source is down when its pending request times out.
+            silent: refused.saturating_add(PROBE_TIMEOUT),
         }
     }
 }

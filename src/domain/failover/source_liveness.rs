@@ -1,19 +1,22 @@
-//! The timeouts that decide when the source counts as down during a *stop*, the step of a switch or
-//! failover that ends mirroring. A stop first tries to mirror the source's last records, and
-//! continues without them once the source is down.
+//! Decides when the source counts as down, and how long a stop waits for a source that does not.
+//! The listing, the wait for new partitions, the owners and the last offset sync all use
+//! [`Silence::is_down`], so silence before a failover counts for all of them.
 
 use std::time::Duration;
 
-/// A source whose brokers reject connections counts as down after this time.
-pub const REFUSED: Duration = Duration::from_millis(500);
-
-/// A source that does not respond at all counts as down after this time. It is longer than
-/// `REFUSED`, because a source that is merely busy also responds late, and its last records must
-/// not be lost.
+/// The source is down only after this much silence, whether its hosts refuse connections or not. A
+/// busy broker responds late, and a load balancer that restarts refuses connections for seconds.
 pub const SILENT: Duration = Duration::from_secs(10);
 
-/// A source that has responded during the stop has this long to respond again, to elect a leader
-/// for the partition, or to send its records.
+/// How long a new connection may take to get a response.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long after its start an unanswered probe counts. The next probe ends within this time,
+/// unless the process was frozen, and a frozen process learns nothing about the source.
+const PROBE_LIFETIME: Duration = Duration::from_secs(5);
+
+/// A source that has responded since the command began has this long to respond again, to elect a
+/// leader for the partition, or to send its records.
 pub const RECORDS: Duration = Duration::from_secs(60);
 
 /// How long the readiness report that a `stop` command requests may wait for the source.
@@ -23,76 +26,24 @@ pub const VERDICT_WAIT: Duration = Duration::from_millis(1_500);
 /// that are already known, while the process that coordinates the mirror keeps asking for the list.
 pub const LISTING_WAIT: Duration = Duration::from_millis(500);
 
-/// How long the final consumer offset sync waits for a source that has been unreachable.
-pub const GROUPS_WAIT: Duration = Duration::from_millis(500);
+/// How long a command tries a source that is down, or that an operator has abandoned. It may have
+/// come back a moment ago.
+pub const LAST_TRY: Duration = Duration::from_millis(400);
 
-/// True if the source counted as down before the stop. `has_failed` says that the last request to
-/// it failed, which alone proves nothing: one connection can hang while fetches succeed. The source
-/// may also be back by now, so a stop still tries it once.
-pub fn is_known_dead(
-    has_failed: bool,
-    unresponsive_for: Option<Duration>,
-    long_poll: Duration,
-) -> bool {
-    has_failed
-        && unresponsive_for.is_some_and(|unresponsive_for| unresponsive_for > long_poll + REFUSED)
-}
-
-/// The latest evidence that the source is up.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LastSign {
-    /// A source broker has responded during this stop. If the source then rejects connections, the
-    /// cause may be a load balancer that restarts, which takes seconds. A stop cannot be undone, so
-    /// such a source gets the long `RECORDS` timeout.
-    DuringStop,
-    /// The source has not responded during this stop, but was not known to be down before it.
-    BeforeStop,
-    /// The source [is known to be down](is_known_dead), so its downtime before the stop counts too.
-    KnownDead,
-}
-
-/// How long the source has been unresponsive, after a request for the partition got no response.
+/// What a process knows about a source that may not be responding.
 #[derive(Clone, Copy, Debug)]
 pub struct Silence {
-    /// The partition's leader rejects connections, and there is no other broker that might accept
-    /// one.
-    pub refused: bool,
-    /// Time since the source last responded for the partition, or since the stop began if that is
-    /// shorter.
-    pub partition: Duration,
-    /// Time since any source broker responded; `None` if it is not known yet.
-    pub cluster: Option<Duration>,
-    /// How long a broker may hold back the response to a fetch.
-    pub long_poll: Duration,
+    /// The time since any broker has answered any process, or since this process began to listen.
+    pub lasted: Duration,
+    /// The time since the start of the last attempt to connect, if it got no response.
+    pub since_unanswered_probe: Option<Duration>,
 }
 
 impl Silence {
-    /// True if the source counts as down, for a stop that has had no response from it yet. One dead
-    /// broker is not enough, because its partitions get a new leader. So either no broker responds,
-    /// or the partition has waited for the whole `RECORDS` timeout.
-    pub fn is_gone(&self) -> bool {
-        let is_cluster_gone = self.cluster.is_some_and(|unresponsive_for| {
-            unresponsive_for.min(self.partition) > self.silence_limit()
-        });
-        is_cluster_gone || self.has_had_full_wait()
-    }
-
-    /// True if the stop must continue without the source.
-    #[doc(hidden)]
-    pub fn ends_wait(&self, last_sign: LastSign) -> bool {
-        match last_sign {
-            LastSign::DuringStop => self.has_had_full_wait(),
-            LastSign::BeforeStop => self.is_gone(),
-            LastSign::KnownDead => self.cluster > Some(self.silence_limit()) || self.is_gone(),
-        }
-    }
-
-    fn has_had_full_wait(&self) -> bool {
-        self.partition > self.long_poll + RECORDS
-    }
-
-    fn silence_limit(&self) -> Duration {
-        self.long_poll + if self.refused { REFUSED } else { SILENT }
+    /// Silence alone proves nothing, because a paused mirror asks nothing.
+    pub fn is_down(self) -> bool {
+        let is_recent = |age| age <= PROBE_LIFETIME;
+        self.lasted >= SILENT && self.since_unanswered_probe.is_some_and(is_recent)
     }
 }
 
@@ -101,34 +52,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_source_counts_as_down_only_if_no_broker_responds() {
-        let seconds = Duration::from_secs;
-        for (refused, partition, cluster, gone) in [
-            // The only broker was killed.
-            (true, 2, Some(2), true),
-            // The broker is slow, or the network drops packets.
-            (false, 4, Some(4), false),
-            (false, 11, Some(11), true),
-            // One of several brokers was killed. Its partitions wait for a new leader.
-            (true, 12, Some(0), false),
-            (true, 62, Some(0), true),
-            // The source was unreachable before the stop began.
-            (false, 1, Some(300), false),
-            (true, 2, Some(300), true),
-            // The process has just started.
-            (true, 20, None, false),
-            (false, 62, None, true),
+    fn the_source_is_down_after_10_seconds_of_silence_and_an_unanswered_probe() {
+        for (case, lasted, since_unanswered_probe, is_down) in [
+            ("it hangs", 10, Some(2), true),
+            ("it refuses connections", 300, Some(0), true),
+            ("a load balancer restarts", 9, Some(0), false),
+            ("another process has reached it", 0, Some(1), false),
+            ("nobody has asked", 300, None, false),
+            ("the process was frozen", 300, Some(290), false),
         ] {
             let silence = Silence {
-                refused,
-                partition: seconds(partition),
-                cluster: cluster.map(seconds),
-                long_poll: Duration::from_millis(500),
+                lasted: Duration::from_secs(lasted),
+                since_unanswered_probe: since_unanswered_probe.map(Duration::from_secs),
             };
-            assert_eq!(silence.ends_wait(LastSign::BeforeStop), gone, "{silence:?}");
-
-            let ends_full_wait = silence.ends_wait(LastSign::DuringStop);
-            assert_eq!(ends_full_wait, partition > 60, "{silence:?}");
+            assert_eq!(silence.is_down(), is_down, "{case}");
         }
     }
 }

@@ -1,17 +1,26 @@
 //! Tracks whether a cluster is reachable, from the successes and failures that the users of the
 //! cluster report. It logs once when the cluster becomes unreachable, and once when it is reachable
-//! again.
+//! again. It also probes a silent cluster, so that a failover finds the decision whether its source
+//! is down already made.
 
+use std::convert::Infallible;
+use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::source_liveness::{PROBE_TIMEOUT, SILENT, Silence};
 use truemirror_domain::side::Side;
 
-use super::Cluster;
+use super::{Cluster, Lane};
 use crate::network::sign_of_life::SignOfLife;
+
+/// Probes begin after this much silence, so that one has ended when the silence has lasted 10 s.
+const PROBED_AFTER: Duration = Duration::from_secs(5);
+
+const PROBE_PAUSE: Duration = Duration::from_millis(250);
 
 /// Whether one cluster is reachable. All users of the cluster share this value.
 #[derive(Debug)]
@@ -19,6 +28,7 @@ pub struct Contact {
     mirror: String,
     side: Side,
     cluster: Option<String>,
+    created_at: Instant,
     seen: Mutex<Seen>,
     sign_of_life: SignOfLife,
 }
@@ -27,6 +37,8 @@ pub struct Contact {
 struct Seen {
     last_answer: Option<Instant>,
     error: Option<String>,
+    /// When the last probe on a new connection began, if it got no response.
+    unanswered_probe: Option<Instant>,
 }
 
 /// A snapshot of [`Contact`].
@@ -49,6 +61,7 @@ impl Contact {
             mirror: mirror.to_owned(),
             side,
             cluster: None,
+            created_at: Instant::now(),
             seen: Mutex::default(),
             sign_of_life: SignOfLife::default(),
         }
@@ -132,6 +145,60 @@ impl Contact {
         ContactView {
             since_last_answer,
             ..self.view()
+        }
+    }
+
+    /// True if a failover may proceed without the cluster. Any answer makes this false again.
+    #[doc(hidden)]
+    pub fn is_down(&self) -> bool {
+        self.silence().is_down()
+    }
+
+    #[doc(hidden)]
+    pub fn silence(&self) -> Silence {
+        let since_last_answer = self.view().since_last_answer;
+        Silence {
+            lasted: since_last_answer.unwrap_or_else(|| self.created_at.elapsed()),
+            since_unanswered_probe: self.seen().unanswered_probe.map(|at| at.elapsed()),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn note_unanswered_probe(&self, began_at: Instant) {
+        self.seen().unanswered_probe = Some(began_at);
+
+        // Without this, the failure would show only when a fetch reaches the request timeout.
+        if self.is_down() && self.view().error.is_none() {
+            let cause = format!("no broker has responded for {SILENT:?}");
+            self.failed(&io::Error::other(cause));
+        }
+    }
+
+    /// Asks any broker for a sign of life, on a connection that no other request can hold up.
+    #[doc(hidden)]
+    pub async fn probe(&self, cluster: &Cluster) {
+        let began_at = Instant::now();
+        let connecting = timeout(PROBE_TIMEOUT, cluster.any(Lane::Probe)).await;
+        let Ok(Ok(connection)) = connecting else {
+            return self.note_unanswered_probe(began_at);
+        };
+
+        // An older connection can hang although its broker is up, so that proves nothing. The
+        // failed ping closes it, and the next probe opens a new one.
+        if connection.ping(PROBE_TIMEOUT).await.is_ok() {
+            self.seen().unanswered_probe = None;
+            self.sign_of_life.note(Instant::now());
+        }
+    }
+
+    #[doc(hidden)]
+    pub async fn probe_while_silent(&self, cluster: &Cluster) -> Infallible {
+        loop {
+            match PROBED_AFTER.checked_sub(self.silence().lasted) {
+                Some(time_left) => sleep(time_left).await,
+                None => self.probe(cluster).await,
+            }
+            sleep(PROBE_PAUSE).await;
         }
     }
 

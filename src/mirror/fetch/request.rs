@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use truemirror_domain::failover::source_liveness;
 use truemirror_domain::partition::Undecided;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, Lane, Topics};
@@ -122,7 +121,7 @@ impl Request {
         let timeout = timeout.saturating_add(self.max_wait);
         let contact = Arc::clone(&cx.parts.source_contact);
         let long_poll = cx.parts.config.fetch.max_wait;
-        let max_silence = long_poll.saturating_add(source_liveness::REFUSED);
+        let max_silence = long_poll.saturating_add(RESPONSE_GRACE);
 
         effects.send(async move {
             let sent_at = Instant::now();
@@ -146,6 +145,10 @@ impl Request {
         });
     }
 }
+
+/// How much longer than its long poll the source may be silent before a failed connection raises
+/// doubts about the whole cluster.
+const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 
 /// Tries all brokers of a cluster that has not responded for longer than `max_silence`. Operators
 /// and a failover then learn of a dead source before the next metadata refresh.

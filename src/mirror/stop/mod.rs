@@ -109,7 +109,7 @@ pub(super) fn inputs(
         source_is_silent: partition
             .source()
             .is_silent(now, cx.parts.config.fetch.max_wait)
-            || source_liveness::is_dead(cx),
+            || cx.parts.source_contact.is_down(),
         high_watermark,
         may_decide: cx.ownership.owns(name) && (!has_fillers || partition.bulk().may_fence()),
         is_same_topic: compare_topic_ids(
@@ -123,25 +123,30 @@ pub(super) fn inputs(
     }
 }
 
-/// Continues the stop without the source's last records, if an operator has ended the wait for
-/// them, or has failed over a deleted topic. Any such records stay on the source, and the result of
-/// the stop counts them.
-pub(super) fn end_abandoned_wait(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
+/// Continues the stop without the source's last records, if the source is down, or if an operator
+/// has ended the wait for them or has failed over a deleted topic. Any such records stay on the
+/// source, and the result of the stop counts them.
+pub(super) fn end_futile_wait(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
     let waits_for_source = matches!(
         partition.state().stop(),
         Some(Stop::CatchUp(_) | Stop::AskUndecided { .. })
     );
+    if !waits_for_source {
+        return;
+    }
+
     let model = cx.parts.states.model();
-    if waits_for_source
-        && model
-            .source_wait(&cx.name, &partition.name().topic)
-            .is_abandoned
+    if model
+        .source_wait(&cx.name, &partition.name().topic)
+        .is_abandoned
     {
         let reason =
             "an operator has ended the wait for the source, or the topic was deleted there"
                 .to_owned();
         partition.on(Event::GiveUp(GiveUpReason::Other(reason)), cx, effects);
         effects.schedule(partition.key(), PartitionAction::ReadSourceEnds);
+    } else if source_liveness::has_stayed_down(partition, cx) {
+        partition.on(Event::GiveUp(GiveUpReason::SourceGone), cx, effects);
     }
 }
 
@@ -215,7 +220,7 @@ fn handle_source_ends(
             partition.source_mut().responded(Instant::now());
             Event::SourceUnresponsive
         }
-        (Err(error), _) if source_liveness::is_gone(partition, error, cx) => {
+        (Err(_), _) if source_liveness::is_gone(partition, cx) => {
             Event::GiveUp(GiveUpReason::SourceGone)
         }
         // The partition may have a new leader, so refresh the metadata.

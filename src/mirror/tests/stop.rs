@@ -34,6 +34,11 @@ impl Harness {
     }
 
     fn source_ends(&mut self, key: PartitionKey, end: Result<i64, EndOffsetsError>) {
+        if end.is_err() {
+            let contact = &self.mirror.cx.parts.source_contact;
+            contact.note_unanswered_probe(Instant::now());
+        }
+
         let ends = end.map(|end| SourceEnds {
             last_stable_offset: end,
             high_watermark: end,
@@ -130,65 +135,42 @@ async fn stopping_a_partition_keeps_waiting_for_a_responsive_source_while_fetche
 
 #[tokio::test(start_paused = true)]
 async fn a_source_that_responded_while_a_partition_was_stopping_gets_the_full_timeout() {
-    for fault in [EndOffsetsError::Refused, EndOffsetsError::Unresponsive] {
-        let (mut harness, key) = stopped_at_50();
-        harness.pass_while_source_says(Duration::from_secs(59), key, Err(fault));
-        assert_eq!(harness.goal(key), Some(50), "{fault:?}");
-        harness.pass_while_source_says(Duration::from_secs(3), key, Err(fault));
-        assert!(harness.is_fencing(key), "{fault:?}");
-    }
+    let (mut harness, key) = stopped_at_50();
+    harness.pass_while_source_says(Duration::from_secs(59), key, Err(EndOffsetsError));
+    assert_eq!(harness.goal(key), Some(50));
+    harness.pass_while_source_says(Duration::from_secs(3), key, Err(EndOffsetsError));
+    assert!(harness.is_fencing(key));
 }
 
 #[tokio::test(start_paused = true)]
-async fn stopping_gives_up_on_the_source_sooner_after_connection_refused_than_after_a_timeout() {
-    let seconds = Duration::from_secs;
-    for (fault, waits, gone) in [
-        (
-            EndOffsetsError::Refused,
-            Duration::from_millis(500),
-            seconds(1),
-        ),
-        (EndOffsetsError::Unresponsive, seconds(10), seconds(2)),
-    ] {
+async fn stopping_gives_up_on_the_source_after_10_seconds_of_silence_even_before_the_stop() {
+    for (silent_before, still_to_wait) in [(0, 10), (7, 3), (30, 0)] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
+        harness.pass(Duration::from_secs(silent_before));
+        let contact = &harness.mirror.cx.parts.source_contact;
+        contact.note_unanswered_probe(Instant::now());
         harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
 
-        harness.pass_while_source_says(waits, key, Err(fault));
-        assert!(harness.stop(key).copies(), "{fault:?}");
-        harness.pass_while_source_says(gone, key, Err(fault));
-        assert!(harness.is_fencing(key), "{fault:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn stopping_a_partition_tries_a_source_known_to_be_dead_once_before_giving_up() {
-    // Whether the source has ever responded to this process, the seconds since then, its response
-    // now, and whether the stop gives up.
-    for (has_answered, unresponsive_for, answer, gives_up) in [
-        (false, 0, Ok(50), false),
-        (false, 30, Ok(50), false),
-        (true, 30, Ok(50), false),
-        (false, 0, Err(EndOffsetsError::Refused), false),
-        (false, 2, Err(EndOffsetsError::Refused), true),
-        (true, 2, Err(EndOffsetsError::Refused), true),
-        (true, 2, Err(EndOffsetsError::Unresponsive), false),
-        (true, 30, Err(EndOffsetsError::Unresponsive), true),
-    ] {
-        let mut harness = Harness::new();
-        let key = harness.mirroring(10);
-        if !has_answered {
-            harness.mirror.cx.parts.source_contact = Arc::new(Contact::new("m", Side::Source));
+        for _ in 0..still_to_wait {
+            assert!(harness.stop(key).copies(), "{silent_before}");
+            harness.pass_while_source_says(Duration::from_secs(1), key, Err(EndOffsetsError));
         }
-        harness.pass(Duration::from_secs(unresponsive_for));
-        let lost = std::io::Error::other("connection lost");
-        harness.mirror.cx.parts.source_contact.failed(&lost);
-        harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
-        assert!(matches!(harness.stop(key), Stop::CatchUp(last) if last.is_asked()));
-        harness.source_ends(key, answer);
-        let case = format!("{has_answered} {unresponsive_for} {answer:?}");
-        assert_eq!(harness.is_fencing(key), gives_up, "{case}");
+        assert!(harness.is_fencing(key), "{silent_before}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopping_asks_a_source_that_is_silent_but_has_not_been_probed() {
+    let mut harness = Harness::new();
+    let key = harness.mirroring(10);
+    harness.mirror.cx.parts.source_contact = Arc::new(Contact::new("m", Side::Source));
+    harness.pass(Duration::from_secs(30));
+    harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
+
+    assert!(matches!(harness.stop(key), Stop::CatchUp(last) if last.is_asked()));
+    harness.source_ends(key, Ok(50));
+    assert_eq!(harness.goal(key), Some(50));
 }
 
 #[tokio::test(start_paused = true)]
@@ -196,7 +178,7 @@ async fn a_timeout_while_the_process_was_suspended_does_not_end_the_wait_for_the
     let (mut harness, key) = stopped_at_50();
     harness.pass(Duration::from_secs(1));
     tokio::time::advance(LONG).await;
-    harness.source_ends(key, Err(EndOffsetsError::Unresponsive));
+    harness.source_ends(key, Err(EndOffsetsError));
     assert_eq!(harness.goal(key), Some(50));
 }
 
@@ -247,12 +229,12 @@ async fn a_lost_control_batch_response_does_not_block_stopping_pausing_or_reassi
 
 #[tokio::test(start_paused = true)]
 async fn a_newly_assigned_partition_stops_without_a_control_record_if_it_has_caught_up() {
-    for source_end in [Ok(10), Err(EndOffsetsError::Refused)] {
+    for source_end in [Ok(10), Err(EndOffsetsError)] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
         harness.source_ends(key, source_end);
-        harness.pass_while_source_says(Duration::from_secs(2), key, source_end);
+        harness.pass_while_source_says(Duration::from_secs(11), key, source_end);
         assert!(harness.is_fencing(key), "{source_end:?}");
         harness.end_read(key, 10);
         let has_ended = *harness.stop(key) == Stop::End { end: 10 };

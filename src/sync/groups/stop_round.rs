@@ -8,8 +8,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
-use truemirror_domain::failover::source_liveness::GROUPS_WAIT;
-use truemirror_kafka::cluster::Topics;
 
 use super::last_round::{LAST_ROUND, LastRoundRequest, UNCHECKED, WHOLE_ROUND};
 use super::round::OffsetCopy;
@@ -31,11 +29,6 @@ impl OffsetCopy {
     async fn sync_final_offsets(&mut self, scope: &Scope, last_error: &mut Option<String>) -> bool {
         let mut unreached_rounds = 0_u32;
         while unreached_rounds < LAST_ROUND_TRIES {
-            let has_failed = unreached_rounds > 0;
-            if self.is_source_unresponsive(has_failed).await {
-                break;
-            }
-
             match self.round(scope).await {
                 Some(Err(RoundError::Passing(error))) => *last_error = Some(error),
                 Some(Err(RoundError::Unreached(error))) => {
@@ -59,7 +52,7 @@ impl OffsetCopy {
             .iter()
             .map(|(topic, _)| Arc::clone(topic))
             .collect();
-        source_wait::until_source_responds(&self.context, &topics).await;
+        let has_source = source_wait::until_source_responds(&self.context, &topics).await;
         let scope = Scope::Stopped(topics.into_iter().collect());
 
         // The round must end once all requesters have stopped waiting for it. They then make the
@@ -68,7 +61,7 @@ impl OffsetCopy {
         tokio::select! {
             biased;
             _ = abandoned => {}
-            outcome = timeout(WHOLE_ROUND, self.last_round(&scope)) => {
+            outcome = timeout(WHOLE_ROUND, self.last_round(&scope, has_source)) => {
                 if outcome.is_err() {
                     warn!(mirror = %self.context.mirror, limit = ?WHOLE_ROUND, "{UNCHECKED}");
                 }
@@ -82,13 +75,14 @@ impl OffsetCopy {
         }
     }
 
-    /// Syncs the final offsets of stopped topics if the source responds, and leaves no synced group
+    /// Syncs the final offsets of stopped topics if the round `has_source`, and leaves no synced group
     /// with an offset outside their logs.
-    async fn last_round(&mut self, scope: &Scope) {
+    async fn last_round(&mut self, scope: &Scope, has_source: bool) {
         let mut last_error = None;
         let (is_copied, wait_reason) = loop {
-            let copying = self.sync_final_offsets(scope, &mut last_error);
-            let is_copied = timeout(LAST_ROUND, copying).await == Ok(true);
+            let is_copied = has_source
+                && timeout(LAST_ROUND, self.sync_final_offsets(scope, &mut last_error)).await
+                    == Ok(true);
             let wait_reason = self.commit_wait.reason_in(&scope.copies(&self.context));
             if !is_copied || wait_reason.is_none() || !self.commit_wait.awaits_stopping_partition()
             {
@@ -127,34 +121,5 @@ impl OffsetCopy {
                 }
             }
         }
-    }
-
-    /// Returns true if the source has not responded lately, and does not respond to a probe now. A
-    /// failover must not wait for such a source.
-    async fn is_source_unresponsive(&self, has_failed: bool) -> bool {
-        let contact = &self.context.source_contact;
-        let last_contact = contact.view();
-        let limit = match last_contact.since_last_answer {
-            _ if has_failed || last_contact.error.is_some() => GROUPS_WAIT,
-            Some(since) if since < LAST_ROUND => return false,
-            Some(_) => GROUPS_WAIT,
-            // A process that has just started has no connection yet, so it allows more time.
-            None => LAST_ROUND
-                .saturating_sub(self.started_at.elapsed())
-                .max(GROUPS_WAIT),
-        };
-
-        let probe = async || {
-            let no_topics = Topics::Named(Vec::new());
-            self.context.source.refresh(no_topics).await.is_ok()
-        };
-        // Probe twice, because a single lost connection does not mean that the source is down.
-        let probe_twice = async { probe().await || probe().await };
-        let has_responded = timeout(limit, probe_twice).await == Ok(true);
-
-        if has_responded {
-            contact.answered();
-        }
-        !has_responded
     }
 }

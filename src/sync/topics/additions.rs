@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tracing::warn;
 use truemirror_domain::failover::additions::{Wait, is_new};
 use truemirror_domain::topics::desired::TopicGate;
+use truemirror_kafka::cluster::contact::Contact;
 
 use super::context::Context;
 use super::describe::count;
@@ -29,7 +30,6 @@ struct WaitingStop {
     /// The topic's number of partitions on the source, from a Metadata request that was sent after
     /// the stop began.
     listed: Option<i32>,
-    failed_listings: u32,
 }
 
 /// The stops of a mirror that wait until the source's new partitions are added on the destination.
@@ -51,16 +51,12 @@ impl Additions {
     /// that began after the request, because it may be missing partitions that were added just
     /// before them.
     pub(super) fn on_listed(&mut self, source: &Listing) {
+        let Ok(source) = source else { return };
+
         let began = self.listing_began;
         let stops = self.stops.iter_mut();
         for (name, stop) in stops.filter(|(_, stop)| began >= Some(stop.since)) {
-            match source {
-                Ok(source) => {
-                    stop.failed_listings = 0;
-                    stop.listed = Some(source.topics.get(name).map_or(0, count));
-                }
-                Err(_) => stop.failed_listings = stop.failed_listings.saturating_add(1),
-            }
+            stop.listed = Some(source.topics.get(name).map_or(0, count));
         }
     }
 
@@ -80,7 +76,6 @@ impl Additions {
             self.stops.entry(name).or_insert(WaitingStop {
                 since,
                 listed: None,
-                failed_listings: 0,
             });
         }
 
@@ -88,18 +83,19 @@ impl Additions {
         (!self.stops.is_empty()).then_some(pause)
     }
 
-    /// Ends the waits that are over. `unheard` is the time since the source's last response. Only
-    /// the process that coordinates the mirror may call this.
+    /// Ends the waits that are over. Only the process that coordinates the mirror may call this.
     pub(super) fn end_waits(
         &mut self,
         context: &Context,
         topics: &TopicTable,
-        unheard: Option<Duration>,
+        source: &Contact,
     ) -> Option<Effect> {
         if self.is_writing {
             return None;
         }
 
+        let unheard = source.view().since_last_answer;
+        let is_source_down = source.is_down();
         let mut ended = Vec::new();
         for (name, stop) in &self.stops {
             let topic = topics.get(name);
@@ -109,7 +105,7 @@ impl Additions {
                 is_abandoned: source_wait.is_abandoned,
                 lasted: stop.since.elapsed(),
                 unheard,
-                failed_listings: stop.failed_listings,
+                is_source_down,
             };
             let outcome = outcome(context, topic, stop).or_else(|| wait.is_over().map(Err));
             let Some(outcome) = outcome else { continue };

@@ -189,10 +189,12 @@ pub async fn run(
     hold_wanted: mpsc::Receiver<Arc<str>>,
 ) -> Result<(), TopicsError> {
     let stop = context.stop.clone();
+    let (source, contact) = (context.source.clone(), Arc::clone(&context.source_contact));
     let mut reconciler = TopicReconciler::new(context, options, upstream, on_unselected, sets);
     tokio::select! {
         () = stop.cancelled() => Ok(()),
         error = reconciler.run(hold_wanted) => Err(error),
+        never = Box::pin(contact.probe_while_silent(&source)) => match never {},
     }
 }
 
@@ -942,10 +944,8 @@ impl TopicReconciler {
             self.schedule.round_within(pause);
             self.schedule.check_after(CHECK_PAUSE);
             if context.coordinates() && self.is_known {
-                let unresponsive_for = self.mirror.source_contact.view().since_last_answer;
-                let write = self
-                    .additions
-                    .end_waits(context, &self.topics, unresponsive_for);
+                let source = &self.mirror.source_contact;
+                let write = self.additions.end_waits(context, &self.topics, source);
                 self.effects.extend(write);
             }
         }

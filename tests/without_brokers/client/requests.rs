@@ -125,9 +125,16 @@ async fn a_call_waits_for_room_in_a_full_queue() {
             replica_id: BrokerId(number),
             ..Default::default()
         };
-        -connection.call(&request, SECOND).await.unwrap().throttle_time_ms
+        -connection
+            .call(&request, SECOND)
+            .await
+            .unwrap()
+            .throttle_time_ms
     });
-    assert_eq!(futures::future::join_all(calls).await, Vec::from_iter(1..=300));
+    assert_eq!(
+        futures::future::join_all(calls).await,
+        Vec::from_iter(1..=300)
+    );
 }
 
 /// Calls a function when its connection drops it.

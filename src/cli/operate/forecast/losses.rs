@@ -8,6 +8,7 @@ use std::time::Duration;
 use truemirror_domain::failover::forecast::{Count, StopTime};
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -338,10 +339,10 @@ impl Losses<'_> {
         let partitions = self.rows.iter().map(|row| row.partitions).sum();
         let estimate = StopTime::of(partitions, known_duration(self.forecast?.long_poll_ms)?);
         Some(format!(
-            "about {:.0} s if {source} refuses connections, about {:.0} s if connections time out \
+            "about {:.0} s if {source} fails now, and {} s less if it has been silent for that long \
              (estimate)",
-            estimate.refused.as_secs_f64(),
-            estimate.silent.as_secs_f64()
+            estimate.silent.as_secs_f64(),
+            SILENT.as_secs()
         ))
     }
 

@@ -58,7 +58,6 @@ pub(super) struct OffsetCopy {
     /// The topics whose consumer offsets predate this period of mirroring, so that groups may need
     /// rewinding, as this job last saw them.
     inherited: BTreeMap<Arc<str>, OffsetsByPartition>,
-    pub(super) started_at: Instant,
     swept_at: Instant,
     /// The source's share groups, as the last round found them.
     pub(super) shares: BTreeSet<Arc<str>>,
@@ -87,7 +86,6 @@ impl OffsetCopy {
             kept_offsets: KeptOffsets::default(),
             carrier: Carrier::new(upstream),
             inherited: BTreeMap::new(),
-            started_at: Instant::now(),
             swept_at: Instant::now(),
             shares: BTreeSet::new(),
             listed_groups: None,
