@@ -7,21 +7,11 @@ from argparse import Namespace
 from dataclasses import astuple, dataclass
 from pathlib import Path
 from subprocess import Popen
-from typing import TypeVar
 
 from broker_load import LoadMeter
 from copies import Pair
 from groups import wait_for_commit
-from processes import (
-    DEADLINE,
-    HERE,
-    checked,
-    cpu_seconds,
-    kill_all,
-    memory_mib,
-    say,
-    wait_until,
-)
+from processes import DEADLINE, HERE, checked, cpu_seconds, say, wait_until
 from profiles import seconds_until
 from protocol import Client, small_batch, text
 
@@ -32,8 +22,6 @@ TOPICS_AT_ONCE = 200
 STATUS_CALLS = 7
 # The work of a start has ended after this time.
 SETTLE_SECONDS = 15
-# A switch waits until the source has been quiet for this time.
-QUIET_SECONDS = 3
 NO_MIRROR = "no mirror"
 HELD = {"cleanup.policy": "delete", "compression.type": "producer", "max.message.bytes": "1048588",
         "message.timestamp.after.max.ms": str(2**63 - 1), "message.timestamp.before.max.ms": str(2**63 - 1),
@@ -102,14 +90,6 @@ def timed_command(pair: Pair, name: str, *words: str) -> tuple[list[str], float]
     return lines, time.monotonic() - begun
 
 
-Run = TypeVar("Run", "IdleTurn", "Migration")
-
-
-def median_by_field(runs: list[Run]) -> Run:
-    fields = zip(*map(astuple, runs), strict=True)
-    return type(runs[0])(*map(statistics.median, fields))
-
-
 @dataclass
 class IdleTurn:
     """The CPU times are shares of a core."""
@@ -118,6 +98,11 @@ class IdleTurn:
     source: float = 0
     destination: float = 0
     status_seconds: float = 0
+
+
+def median_by_field(runs: list[IdleTurn]) -> IdleTurn:
+    fields = zip(*map(astuple, runs), strict=True)
+    return IdleTurn(*map(statistics.median, fields))
 
 
 def measure_idle(pair: Pair, name: str, pid: int | None) -> IdleTurn:
@@ -195,63 +180,3 @@ def idle_groups(options: Namespace, directory: Path) -> None:
     for name, other in medians.items():
         added = (ours.source - alone.source) / (other.source - alone.source)
         say(f"truemirror / {name}: CPU time added to the source {added:.2f}, own CPU time {ours.copier / other.copier:.2f}")
-
-
-@dataclass
-class Migration:
-    """The times are in seconds. Each ratio compares with the time that a broker needs alone."""
-
-    first_start: float
-    start_ratio: float
-    switch: float
-    switch_ratio: float
-    peak_mib: float
-
-    def __str__(self) -> str:
-        return (f"first start {self.first_start:.1f} s, {self.start_ratio:.2f} times the broker alone; switch {self.switch:.1f} s, "
-                f"without its wait for quiet {self.switch_ratio:.2f} times the broker alone; peak memory {self.peak_mib:.0f} MiB")
-
-
-def migrate(options: Namespace, directory: Path, topics: list[str]) -> Migration:
-    """Mirrors and switches the topics between two new clusters."""
-    pair, name = Pair(options, directory), options.only[0]
-    created, restored = create_topics_and_groups(pair, topics)
-
-    meter = LoadMeter(pair.destination)
-    process, log = pair.start(name, "team-.*")
-    first_start = seconds_until(process, log, "mirroring", len(topics) * WIDTH)
-    say(f"first start, destination: {meter.end().by_api()}")
-
-    wait_for_groups(pair, topics)
-    for command in ("status", "check"):
-        lines, seconds = timed_command(pair, name, command)
-        say(f"{command}: {len(lines)} lines in {seconds:.1f} s")
-
-    commit(Client(pair.source.ports[0]), topics, 1)
-    meters = LoadMeter(pair.source), LoadMeter(pair.destination)
-    lines, switch = timed_command(pair, name, "switch", "--all", "--yes")
-    say("\n".join(lines))
-    for meter in meters:
-        say(f"switch, {meter.cluster.name}: {meter.end().by_api()}")
-
-    migration = Migration(first_start, first_start / created, switch, (switch - QUIET_SECONDS) / restored, memory_mib(process.pid))
-    say(f"{len(topics)} topics: {migration}")
-    pair.expect_equal("team-.*")
-    kill_all()
-    return migration
-
-
-def many_topics(options: Namespace, directory: Path) -> None:
-    """Each run also migrates a tenth of the topics and groups."""
-    sizes = options.partitions // 10, options.partitions
-    migrations: dict[int, list[Migration]] = {partitions: [] for partitions in sizes}
-    for number, partitions in enumerate(sizes * options.runs):
-        own_directory = directory / str(number)
-        own_directory.mkdir()
-        migrations[partitions].append(migrate(options, own_directory, topic_names(partitions)))
-
-    small, large = (median_by_field(runs) for runs in migrations.values())
-    say(f"medians of {options.runs} runs:\n{sizes[0]} partitions: {small}\n{sizes[1]} partitions: {large}")
-    switch_ratio = (large.switch - QUIET_SECONDS) / (small.switch - QUIET_SECONDS)
-    say(f"ten times the topics: first start {large.first_start / small.first_start:.1f}, switch without its wait for quiet "
-        f"{switch_ratio:.1f}, peak memory {large.peak_mib / small.peak_mib:.1f}")
