@@ -23,7 +23,7 @@ use truemirror_failover::forecast::Forecaster;
 use truemirror_failover::listing::Lister;
 use truemirror_failover::producer_ids;
 use truemirror_failover::removals::Previews;
-use truemirror_failover::switch::Switcher;
+use truemirror_failover::switch::{Preparations, Switcher};
 use truemirror_failover::write_fence::WriteFence;
 use truemirror_failover::{epochs, source_watch, stop_results};
 use truemirror_host::wall_clock_ms;
@@ -309,6 +309,7 @@ impl MirrorBuilder<'_> {
             group_filter: mirror.groups.filter.clone(),
             fence: write_fence.clone(),
             inspector: Arc::clone(&inspector),
+            preparations: Preparations::default(),
         };
 
         let previews = Previews {
@@ -390,6 +391,7 @@ impl MirrorBuilder<'_> {
             view.configs.clone().run(),
             bulk_fill::run(context.clone()),
             view.switcher.clone().run(),
+            view.switcher.clone().prepare_on_request(),
             view.switcher.clone().watch_final_configs(),
             epochs::run(context.clone()),
             finishing::run(context.clone()),

@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
 use truemirror_domain::assign::offers::{Duty, Paths, Target};
 use truemirror_domain::assign::paths::PathWatch;
-use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::peer::Peers;
@@ -244,10 +243,12 @@ impl Probes {
 
     /// True while a switch or failover is making a topic of the mirror writable.
     fn is_stopping(&self, mirror: &Arc<str>) -> bool {
-        let topics = self.view.states.model().topics(mirror);
-        topics
-            .values()
-            .any(|topic| topic.desired == DesiredState::Stopped && topic.is_unfinished())
+        !self
+            .view
+            .states
+            .model()
+            .becoming_writable(mirror)
+            .is_empty()
     }
 
     /// True if this process is leaving the mirror to processes with better connectivity.

@@ -24,6 +24,7 @@ use truemirror_readiness::finish::{FinishReport, FinishScope};
 use truemirror_readiness::{Depth, Report};
 use truemirror_server::{Forecasts, MirrorService, Sources, StatusSource};
 use truemirror_sync::access::left_fences;
+use truemirror_sync::jobs::Jobs;
 use truemirror_sync::topics::waiting_consumers;
 use truemirror_wire::mirror_rpc::{
     DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest, EpochForecast,
@@ -221,6 +222,22 @@ impl Sources for View {
         Some(async move { Box::pin(switcher.dry_run(options, result)).await }.boxed())
     }
 
+    fn prepare_switch(
+        &self,
+        mirror: &str,
+        preparation_id: i64,
+        options: SwitchOptions,
+        result: SwitchResult,
+    ) -> Option<BoxFuture<'static, Option<SwitchResult>>> {
+        let preparations = self.mirror(mirror)?.switcher.preparations;
+        Some(async move { preparations.poll(preparation_id, options, result).await }.boxed())
+    }
+
+    fn confirm_preparation(&self, mirror: &str, preparation_id: Option<i64>) -> bool {
+        self.mirror(mirror)
+            .is_some_and(|view| view.switcher.preparations.confirm(preparation_id))
+    }
+
     fn repeat_switch(
         &self,
         mirror: &str,
@@ -269,7 +286,7 @@ impl Sources for View {
                 // fails.
                 let _outcomes = tokio::join!(
                     configs.last_round(&topics),
-                    tokio::time::timeout(LAST_ROUNDS, jobs.last_rounds())
+                    tokio::time::timeout(LAST_ROUNDS, jobs.last_rounds(&Jobs::OF_SETTINGS))
                 );
             }
         })

@@ -53,6 +53,7 @@ pub(crate) async fn watch_verdicts(view: View, metrics: Metrics) {
             if !is_watched(name) {
                 continue;
             }
+            view.states.model().give_way_to_move(name).await;
             timeout(LONGEST_TIMEOUT, remove_old_notes(&mirror.lister.context))
                 .await
                 .ok();

@@ -625,9 +625,10 @@ decisions! {
         mirror: &Arc<str>,
         options: SwitchOptions,
         is_selected: impl Fn(&Arc<str>) -> bool + Send + 'static,
-        dry_run: bool
+        dry_run: bool,
+        may_mark: bool
     ) -> Result<Selected, SwitchRefusal> {
-        draft.begin_switch(mirror, options, is_selected, dry_run)
+        draft.begin_switch(mirror, options, is_selected, dry_run, may_mark)
     }
 
     /// Updates the state record of a switch, if it is still at the step `from`. See
@@ -687,6 +688,18 @@ decisions! {
     #[doc(hidden)]
     fn remember_within_turn(draft, mirror: Arc<str>, topic: Arc<str>, value: TopicValue) -> bool {
         draft.remember_within_turn(mirror, &topic, value)
+    }
+
+    /// Like `remember_within_turn`, for many topics. Returns false unless all were stored.
+    #[doc(hidden)]
+    fn remember_all_within_turn(
+        draft, mirror: &Arc<str>, records: BTreeMap<Arc<str>, TopicValue>
+    ) -> bool {
+        let mut are_all_stored = true;
+        for (topic, record) in records {
+            are_all_stored &= draft.remember_within_turn(mirror, &topic, record);
+        }
+        are_all_stored
     }
 
     /// Starts topics that the mirror has not yet given up to the reverse mirror. The result is

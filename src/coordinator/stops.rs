@@ -4,13 +4,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::stop::StopNote;
 use truemirror_domain::state_topic::values::MirrorPartition;
 
 use super::model::ReadModel;
+
+/// The longest time for which other work gives way to a switch or failover.
+const LONGEST_DEFERRAL: Duration = Duration::from_secs(5);
+
+const DEFERRAL_POLL: Duration = Duration::from_millis(100);
 
 /// The facts that decide how long a stop waits to copy the last records from the source. Both are
 /// false if the topic has no `StopNote`.
@@ -42,6 +49,36 @@ impl ReadModel {
         self.pick_stops(mirror, |note| {
             note.stop().filter(|stop| stop.result.is_none())
         })
+    }
+
+    /// The topics whose clients wait for their stop.
+    #[doc(hidden)]
+    pub fn becoming_writable(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
+        let topics = self.pick_topics(mirror, |record| record.is_becoming_writable().then_some(()));
+        topics.into_keys().collect()
+    }
+
+    /// The writable topics that still have config overrides.
+    #[doc(hidden)]
+    pub fn awaiting_restore(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
+        let topics = self.pick_topics(mirror, |record| record.awaits_restore().then_some(()));
+        topics.into_keys().collect()
+    }
+
+    /// Waits while a switch or failover keeps clients from writing, so that work that can wait does
+    /// not slow it down. The wait is short, because a stop can be stuck.
+    #[doc(hidden)]
+    pub async fn give_way_to_move(&self, mirror: &Arc<str>) {
+        let are_clients_waiting = || {
+            let switch = self.switch(mirror);
+            switch.is_some_and(|switch| switch.step.keeps_clients_waiting())
+                || !self.becoming_writable(mirror).is_empty()
+        };
+
+        let deadline = Instant::now() + LONGEST_DEFERRAL;
+        while are_clients_waiting() && Instant::now() < deadline {
+            sleep(DEFERRAL_POLL).await;
+        }
     }
 
     /// The STOPPED partitions of a mirror.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use truemirror_domain::release::Release;
 use truemirror_domain::shard::{Command, StopOptions};
 use truemirror_domain::state_topic::switch::SwitchValue;
 
@@ -19,6 +20,16 @@ impl ReadModel {
 }
 
 impl Handle {
+    /// True if every process of this site knows the features of `release`.
+    #[doc(hidden)]
+    pub fn all_run(&self, release: Release) -> bool {
+        let membership = self.membership.borrow();
+        !membership
+            .members
+            .iter()
+            .any(|member| release.is_newer_than(&member.version))
+    }
+
     /// Returns why it is not yet safe to end mirroring and make topics writable, or `None` if it
     /// is. A process of version 0.1.0 can still append afterwards, unless a control record has
     /// fenced its producer.

@@ -24,6 +24,7 @@ pub mod names;
 pub mod partition;
 pub mod reasons;
 pub mod records;
+pub mod release;
 pub mod replay;
 #[cfg(test)]
 mod rng;

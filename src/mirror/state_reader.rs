@@ -58,11 +58,16 @@ impl StateReader {
 
         let topics = model.all_topics(&cx.name);
         // At these steps of a planned switch, each partition saves the offset range that it has
-        // mirrored in the state topic. The source is idle by then, so the range no longer changes
-        // and is written only once.
-        let switch = model
-            .switch(&cx.name)
-            .filter(|switch| matches!(switch.step, SwitchStep::Commits | SwitchStep::Compare));
+        // mirrored in the state topic. The source is idle or fenced by then, so the range hardly
+        // changes any more.
+        let switch = model.switch(&cx.name).filter(|switch| {
+            let first_step = if switch.options.fence {
+                SwitchStep::Quiet
+            } else {
+                SwitchStep::Commits
+            };
+            (first_step..=SwitchStep::Compare).contains(&switch.step)
+        });
         let keys: Vec<_> = partitions
             .sorted()
             .map(|partition| partition.key())

@@ -12,7 +12,8 @@ use truemirror_wire::configs_record::MismatchesFields;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
-    DescribeStopsResponse, DescribedStop, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
+    DescribeStopsRequest, DescribeStopsResponse, DescribedStop, StopMirrorTopicsRequest,
+    StopMirrorTopicsResponse,
 };
 use truemirror_wire::stop_record::StopFields;
 use truemirror_wire::switch_record::SwitchOptionsFields;
@@ -33,13 +34,8 @@ impl MirrorService {
         &self,
         request: StopMirrorTopicsRequest,
     ) -> StopMirrorTopicsResponse {
-        // This process knows that the stop could not complete now. The error is retriable, so the
-        // command waits until another process has taken over the work.
-        if !request.dry_run
-            && let Some(sources) = &self.sources
-            && let Some(obstacle) = sources.blocked_stop(&request.mirror_name)
-        {
-            return CallError::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, obstacle).into_response();
+        if let Err(error) = self.check_stop_possible(&request.mirror_name, request.dry_run) {
+            return error.into_response();
         }
 
         if let Some(response) = self.forward(&request).await {
@@ -50,13 +46,59 @@ impl MirrorService {
         if !is_switch {
             return topic_response(self.stop(request).await);
         }
-        match self.switch(request).await {
+        match self.switch(request, None).await {
             Ok(switch) => StopMirrorTopicsResponse {
-                switch,
+                switch: switch.unwrap_or_default(),
                 ..StopMirrorTopicsResponse::default()
             },
             Err(error) => error.into_response(),
         }
+    }
+
+    /// Fails if this process knows that a stop could not complete now. The error is retriable, so
+    /// the command waits until another process has taken over the work.
+    fn check_stop_possible(&self, mirror: &str, dry_run: bool) -> Result<(), CallError> {
+        let sources = self.sources.as_ref().filter(|_| !dry_run);
+        match sources.and_then(|sources| sources.blocked_stop(mirror)) {
+            Some(obstacle) => Err(CallError::new(
+                ErrorCode::COORDINATOR_NOT_AVAILABLE,
+                obstacle,
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Prepares a switch, or confirms its preparation. Neither needs a verdict: the command has
+    /// checked it right before the preparation, which expires soon.
+    async fn prepared_switch(
+        &self,
+        request: BeginSwitchRequest,
+    ) -> Result<BeginSwitchResponse, CallError> {
+        let mirror = &request.mirror_name;
+        self.check_stop_possible(mirror, request.dry_run)?;
+
+        let forwarded = BeginSwitchRequest {
+            is_forwarded: true,
+            ..request.clone()
+        };
+        if !request.is_forwarded
+            && let Some(response) = self.states.forward(mirror, &forwarded).await
+        {
+            return Ok(response?);
+        }
+
+        let stop = StopMirrorTopicsRequest {
+            mirror_name: request.mirror_name,
+            dry_run: request.dry_run,
+            switch: request.options,
+            ..StopMirrorTopicsRequest::default()
+        };
+        let result = self.switch(stop, Some(request.preparation_id)).await?;
+        Ok(BeginSwitchResponse {
+            is_unprepared: result.is_none(),
+            switch: result.unwrap_or_default(),
+            ..BeginSwitchResponse::default()
+        })
     }
 
     /// Starts a switch only if the current verdict has no blocker.
@@ -66,6 +108,9 @@ impl MirrorService {
     ) -> Result<BeginSwitchResponse, CallError> {
         let mirror = &request.mirror_name;
         self.check_mirror_exists(mirror)?;
+        if request.preparation_id != 0 {
+            return Box::pin(self.prepared_switch(request)).await;
+        }
         let Some(sources) = self.configured(mirror).and(self.sources.as_ref()) else {
             return self.switch_at_coordinator(request).await;
         };
@@ -121,6 +166,7 @@ impl MirrorService {
             error_code: response.error_code,
             error_message: response.error_message,
             switch: response.switch,
+            is_unprepared: false,
         })
     }
 
@@ -168,8 +214,9 @@ impl MirrorService {
 
     pub(super) async fn stops(
         &self,
-        mirror: &Arc<str>,
+        request: &DescribeStopsRequest,
     ) -> Result<DescribeStopsResponse, CallError> {
+        let mirror = &request.mirror_name;
         self.check_mirror_exists(mirror)?;
 
         // Catch up with the state topic first. Otherwise this process might report the result of an
@@ -180,6 +227,15 @@ impl MirrorService {
                 ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
                 message,
             ));
+        }
+
+        let progress = DescribeStopsResponse {
+            becoming_writable: self.states.model().becoming_writable(mirror),
+            awaiting_restore: self.states.model().awaiting_restore(mirror),
+            ..DescribeStopsResponse::default()
+        };
+        if request.only_progress {
+            return Ok(progress);
         }
 
         let mut mismatches = self.states.model().config_warnings(mirror);
@@ -195,7 +251,7 @@ impl MirrorService {
         });
         Ok(DescribeStopsResponse {
             topics: topics.collect(),
-            ..DescribeStopsResponse::default()
+            ..progress
         })
     }
 }

@@ -93,7 +93,7 @@ impl Service for MirrorService {
     }
 
     async fn describe_stops(&self, request: DescribeStopsRequest) -> DescribeStopsResponse {
-        let response = self.stops(&request.mirror_name).await;
+        let response = self.stops(&request).await;
         response.unwrap_or_else(CallError::into_response)
     }
 

@@ -125,6 +125,19 @@ pub trait Sources: Send + Sync {
         result: SwitchResult,
     ) -> Option<BoxFuture<'static, SwitchResult>>;
 
+    /// Like `check_switch`, but also prepares the switch. The future yields `None` while the
+    /// preparation is running, and the same call then continues to wait for it.
+    fn prepare_switch(
+        &self,
+        mirror: &str,
+        preparation_id: i64,
+        options: SwitchOptions,
+        result: SwitchResult,
+    ) -> Option<BoxFuture<'static, Option<SwitchResult>>>;
+
+    /// Leaves only this preparation to the switch that is about to begin. True if it is valid.
+    fn confirm_preparation(&self, mirror: &str, preparation_id: Option<i64>) -> bool;
+
     /// Handles a repeated switch command whose topics have already moved. It syncs the offsets of
     /// the consumer groups that are moving only now, within seconds, and returns the warnings.
     /// `None` if this process does not have the mirror.

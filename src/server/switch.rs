@@ -10,6 +10,7 @@ use truemirror_coordinator::{Pairing, TurnError};
 use truemirror_domain::failback::direction::MirrorPhase;
 use truemirror_domain::failback::planner::WaitCause;
 use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::release::Release;
 use truemirror_domain::shard::{Command, Refusal, StopOptions};
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_wire::error_code::ErrorCode;
@@ -21,10 +22,12 @@ use super::changes::parse_patterns;
 use super::mirror_service::MirrorService;
 
 impl MirrorService {
+    /// Returns `None` if the preparation is still running or is no longer valid.
     pub(super) async fn switch(
         &self,
         request: StopMirrorTopicsRequest,
-    ) -> Result<SwitchResult, CallError> {
+        preparation_id: Option<i64>,
+    ) -> Result<Option<SwitchResult>, CallError> {
         let mirror = request.mirror_name;
         let dry_run = request.dry_run;
         let mut options = request.switch.into_options();
@@ -43,6 +46,13 @@ impl MirrorService {
         // Only a process that has the mirror in its configuration can run the switch.
         let sources = self.configured(&mirror).and(self.sources.as_ref());
         let sources = sources.ok_or(Refusal::UnknownMirror)?;
+        if !dry_run
+            && !sources.confirm_preparation(&mirror, preparation_id)
+            && preparation_id.is_some()
+        {
+            return Ok(None);
+        }
+
         let is_selected =
             move |name: &Arc<str>| names.binary_search(name).is_ok() || patterns.matches(name);
 
@@ -65,9 +75,10 @@ impl MirrorService {
             .names
             .retain(|name| unrecorded.binary_search(name).is_err());
 
+        let may_mark = self.states.all_run(Release::SHORT_SWITCH);
         let selected = self
             .states
-            .begin_switch(&mirror, options.clone(), is_selected, dry_run)
+            .begin_switch(&mirror, options.clone(), is_selected, dry_run, may_mark)
             .await?
             .map_err(|refusal| Refusal::Elsewhere(refusal.to_string().into()))?;
         let mut result = SwitchResult {
@@ -96,15 +107,20 @@ impl MirrorService {
                 .repeat_switch(&mirror, options)
                 .ok_or(Refusal::UnknownMirror)?;
             result.active = repeating.await.into_iter().map(Arc::from).collect();
-            return Ok(result);
+            return Ok(Some(result));
         }
         if !dry_run || result.was_running || result.topics.is_empty() {
-            return Ok(result);
+            return Ok(Some(result));
+        }
+
+        if let Some(id) = preparation_id {
+            let preparing = sources.prepare_switch(&mirror, id, options, result);
+            return Ok(preparing.ok_or(Refusal::UnknownMirror)?.await);
         }
         let checking = sources
             .check_switch(&mirror, options, result)
             .ok_or(Refusal::UnknownMirror)?;
-        Ok(checking.await)
+        Ok(Some(checking.await))
     }
 
     /// Records the switch command in the state topic for the topics that are already active on the

@@ -21,7 +21,7 @@
 //! | `Finished` | 1 at partition 0 if the destination stays active |
 //! | `Quota` | the bits of the float at partition 0 |
 //! | `Expired` | the first offset at each partition p, and the end at partition -1 - p |
-//! | `ExcessBytes`, `Replicas`, `FirstSeen`, `OtherStateTopic` | the number at partition 0 |
+//! | `ExcessBytes`, `Replicas`, `FirstSeen`, `InSwitch`, `OtherStateTopic` | the number at partition 0 |
 //! | `FailoverTime` | the time at partition 0, and 1 at -2 if the old cluster was unreachable |
 //! | the same if it responded | 2 at -2, a short topic id at -1, the time at -3, each offset at p + 1 |
 
@@ -124,6 +124,7 @@ const fn type_id_of(kind: NoteKind) -> i16 {
         NoteKind::EpochsNotRaised => 98,
         NoteKind::TakenBack => 99,
         NoteKind::FirstSeen => 100,
+        NoteKind::InSwitch => 101,
     }
 }
 
@@ -337,6 +338,7 @@ fn pack(note: &Note) -> Option<Numbers> {
         Note::Finished(Side::Destination) => [(ONLY_SLOT, DESTINATION_IS_ACTIVE)].into(),
         Note::ExcessBytes(bytes) => [(ONLY_SLOT, *bytes)].into(),
         Note::FirstSeen(time_ms) => [(ONLY_SLOT, *time_ms)].into(),
+        Note::InSwitch(id) => [(ONLY_SLOT, i64::from(*id))].into(),
         Note::FailoverTime(point) => pack_failover_point(point),
         Note::Replicas(factor) => [(ONLY_SLOT, i64::from(*factor))].into(),
         Note::OtherStateTopic(id) => [(ONLY_SLOT, i64::from_be_bytes(id.0))].into(),
@@ -419,6 +421,7 @@ fn unpack(kind: NoteKind, mut numbers: Numbers) -> Option<Note> {
         }
         NoteKind::ExcessBytes => Note::ExcessBytes(i64::from_be_bytes(take(ONLY_SLOT))),
         NoteKind::FirstSeen => Note::FirstSeen(i64::from_be_bytes(take(ONLY_SLOT))),
+        NoteKind::InSwitch => Note::InSwitch(i64::from_be_bytes(take(ONLY_SLOT)).try_into().ok()?),
         NoteKind::FailoverTime => Note::FailoverTime(unpack_failover_point(numbers)),
         NoteKind::Replicas => Note::Replicas(i64::from_be_bytes(take(ONLY_SLOT)).try_into().ok()?),
         NoteKind::OtherStateTopic => Note::OtherStateTopic(ShortId(take(ONLY_SLOT))),
@@ -640,6 +643,7 @@ mod tests {
             (Note::Resumed, 94, [].into()),
             (Note::TakenBack, 99, [].into()),
             (Note::FirstSeen(5), 100, [(0, 5)].into()),
+            (Note::InSwitch(5), 101, [(0, 5)].into()),
             (Note::UnreadEndsAccepted, 89, [].into()),
             (Note::CommitsAhead, 72, [].into()),
             (Note::Quota(QuotaValue(2.0)), 50, [(0, 1 << 62)].into()),

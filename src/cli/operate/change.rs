@@ -199,7 +199,12 @@ impl<'a> TopicCommand<'a> {
         let mirror_name = Arc::from(self.mirror);
         let patterns: Vec<_> = self.selection.patterns.texts().map(Arc::from).collect();
         let topic = |topic_name| MirrorTopicName { topic_name };
-        let topics: Vec<_> = names.iter().cloned().map(topic).collect();
+        // The server matches the patterns of a stop itself. The names of all topics of a large
+        // cluster would not fit into one request.
+        let is_sent = |name: &&Arc<str>| {
+            self.change != Change::Stop || self.selection.name_set.contains(*name)
+        };
+        let topics: Vec<_> = names.iter().filter(is_sent).cloned().map(topic).collect();
 
         // The five responses have different types with the same fields.
         macro_rules! call {

@@ -144,13 +144,17 @@ fn new_steps(current: &SwitchValue, previous: &SwitchValue, printed_steps: &mut 
         return text;
     }
 
-    let complete = SwitchStep::ALL.into_iter().take(current.step.index());
-    for step in complete.skip(*printed_steps) {
+    let mut complete = Vec::from(SwitchStep::ALL);
+    complete.retain(|step| *step < current.step);
+    for &step in complete.iter().skip(*printed_steps) {
         let words = step.words(current.options.fence);
         let time = current.time_of(step);
         text.push_str(&format!("  {words:<32}{:>8.2} s\n", time.as_secs_f64()));
+        if step == SwitchStep::Writable {
+            text.push_str("The topics are writable, so their clients can start now.\n");
+        }
     }
-    *printed_steps = current.step.index().max(*printed_steps);
+    *printed_steps = complete.len().max(*printed_steps);
 
     if current.reason != previous.reason
         && let Some(reason) = &current.reason
@@ -258,6 +262,14 @@ fn unknown_outcome_text(
         source,
         destination,
     } = clusters.names();
+    if last_known.step == SwitchStep::Restore {
+        return format!(
+            "{}the topics are writable on {destination}, but their configs have not been restored \
+             yet. truemirror keeps trying. To see what you can do, run: truemirror status\n",
+            clusters.prefix()
+        );
+    }
+
     let mut text = format!(
         "{}the outcome of the switch is unknown, so do not start clients on {destination}. Its \
          last known step is \"{}\".\n",
@@ -330,7 +342,8 @@ mod tests {
             (SwitchStep::Commits, 3),
             (SwitchStep::Quiet, 0),
             (SwitchStep::GivingUp, 0),
-            (SwitchStep::Done, 4),
+            (SwitchStep::Restore, 5),
+            (SwitchStep::Done, 1),
         ] {
             let found = SwitchValue {
                 step,

@@ -329,6 +329,16 @@ impl TopicCommand<'_> {
     }
 
     async fn abandon_source(&self, topics: &[Arc<str>]) -> Result<(), OperateError> {
+        // Even with the longest names, a request stays far below `limits.request_max_bytes`.
+        const TOPICS_AT_ONCE: usize = 400;
+
+        for topics in topics.chunks(TOPICS_AT_ONCE) {
+            self.abandon_source_of(topics).await?;
+        }
+        Ok(())
+    }
+
+    async fn abandon_source_of(&self, topics: &[Arc<str>]) -> Result<(), OperateError> {
         let request = AbandonSourceRequest {
             mirror_name: self.mirror.into(),
             topics: topics.to_vec(),
@@ -388,18 +398,10 @@ impl TopicCommand<'_> {
         let clusters = self.clusters;
         let names = clusters.names();
         let topics = &stopping.topics;
-        let is_writable = !topics.is_empty() && self.until_writable(topics, flags).await?;
+        let is_writable = !topics.is_empty() && self.until_restored(stopping, flags).await?;
 
         let mut results = Results::default();
         if is_writable {
-            if !stopping.is_needless {
-                self.output.say(&format!(
-                    "{}{} is active: {} writable.\n",
-                    clusters.prefix(),
-                    names.destination,
-                    counted(topics.len(), "topic")
-                ))?;
-            }
             results = Results::request(self.server, self.mirror, topics).await;
             results.expect(&stopping.ended_copies);
             if clusters.is_other_site_unreachable() {
@@ -441,11 +443,22 @@ impl TopicCommand<'_> {
         })
     }
 
-    async fn until_writable(
+    async fn until_restored(
         &self,
-        topics: &[Arc<str>],
+        stopping: &Stopping,
         flags: &StopFlags,
     ) -> Result<bool, OperateError> {
+        let topics = &stopping.topics;
+        let mut announcement = String::new();
+        if !stopping.is_needless {
+            announcement = format!(
+                "{}{} is active: {} writable.\n",
+                self.clusters.prefix(),
+                self.clusters.names().destination,
+                counted(topics.len(), "topic")
+            );
+        }
+
         let wait = WritableWait {
             server: &ServerArgs {
                 timeout: flags.wait_limit.unwrap_or(self.server.timeout),
@@ -456,6 +469,8 @@ impl TopicCommand<'_> {
             topics: topics.iter().cloned().collect(),
             repeat_command: self.repeat_command(flags),
             may_abandon_source: !flags.abandon_source,
+            announcement,
+            output: self.output,
         };
         Box::pin(wait.run()).await
     }

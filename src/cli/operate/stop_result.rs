@@ -109,6 +109,7 @@ impl Results {
         topics: &BTreeSet<Arc<str>>,
     ) -> Result<Option<Self>, OperateError> {
         let request = DescribeStopsRequest {
+            only_progress: false,
             mirror_name: mirror.into(),
         };
         let server = Server::connect(listener).await?;

@@ -1,14 +1,16 @@
 //! `truemirror switch`: a planned, lossless move of topics to the standby cluster. The command
-//! shows the mirror's *verdict* (its readiness report), asks for confirmation and starts the
-//! switch. The daemon checks readiness again and performs all the steps; `follow` prints their
+//! shows the mirror's verdict, has the switch prepared while the clients run, asks for confirmation
+//! and starts the switch. The daemon performs all the steps; `follow` prints their
 //! progress.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use truemirror_domain::failover::switch::PREPARATION_LIFETIME;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::switch::SwitchOptions;
+use truemirror_host::random::random;
 use truemirror_readiness::{Finding, SwitchVerdict};
 use truemirror_terminal::output::{abridged, counted};
 use truemirror_terminal::selection::Selection;
@@ -20,7 +22,7 @@ use super::applications;
 use super::arguments::SwitchFlags;
 use super::clusters::Clusters;
 use super::consent::Consent;
-use super::console::{eprint, print};
+use super::console::{Output, eprint, print};
 use super::epochs;
 use super::findings::{self, CLUSTER_TIMEOUT};
 use super::follow::{done_text, follow};
@@ -119,10 +121,12 @@ async fn send_as_stop(
     Ok(response.switch)
 }
 
-/// The two requests of the command.
+/// The requests of the command. The number identifies a preparation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Request {
     DryRun,
+    Prepare(i64),
+    Confirm(i64),
     Switch,
 }
 
@@ -158,12 +162,18 @@ impl SwitchCommand<'_> {
             eprint(&Box::pin(epochs::warnings(self.server, mirror, &self.selection)).await)?;
         }
 
-        // The confirmation prompt shows the result of a dry run.
-        let request = if flags.dry_run || self.needs_consent() {
-            Request::DryRun
-        } else {
-            Request::Switch
+        // The lowest bit is set, because 0 in a request means no preparation.
+        let preparation_id = random::<i64>() | 1;
+        let request = match self.consent {
+            Consent::AtTerminal => Request::Prepare(preparation_id),
+            Consent::Waived if !flags.dry_run => Request::Switch,
+            Consent::Waived | Consent::Impossible => Request::DryRun,
         };
+        if self.consent == Consent::AtTerminal {
+            eprint(&format!(
+                "Preparing the switch to {destination}. Leave the clients running.\n"
+            ))?;
+        }
         let result = self.send(request).await;
         let mut result = result.map_err(|error| self.consent.refusal(error))?;
         if !is_running(&result) && !result.topics.is_empty() {
@@ -207,8 +217,10 @@ impl SwitchCommand<'_> {
             eprint(&format!(
                 "The switch makes {destination} active{whose} clients {movement}.\n"
             ))?;
+            self.consent.ensure_possible()?;
+            eprint(&self.prepared_text())?;
             self.consent.obtain(&format!("switch to {destination}"))?;
-            result = self.send(Request::Switch).await?;
+            result = self.send(Request::Confirm(preparation_id)).await?;
         }
 
         if is_running(&result) {
@@ -216,6 +228,18 @@ impl SwitchCommand<'_> {
         } else {
             self.end_without_topics(result, verdict).await
         }
+    }
+
+    fn prepared_text(&self) -> String {
+        let step = if self.clusters.has_shared_address() && self.flags.fence {
+            "The clients can keep running."
+        } else {
+            "Stop the producers now, and then the consumers."
+        };
+        format!(
+            "The switch is prepared for the next {} minutes. {step}\n",
+            PREPARATION_LIFETIME.as_secs() / 60
+        )
     }
 
     async fn split_warning(&self, moving: &[Arc<str>]) -> String {
@@ -293,6 +317,8 @@ impl SwitchCommand<'_> {
             topics: result.stopped.iter().cloned().collect(),
             repeat_command: self.clusters.command("switch", &self.flags.topics),
             may_abandon_source: false,
+            announcement: String::new(),
+            output: Output::Text,
         };
         if let Some(unfinished) = Box::pin(wait.unfinished_text()).await {
             print(&unfinished)?;
@@ -385,7 +411,34 @@ impl SwitchCommand<'_> {
         Ok(false)
     }
 
-    async fn send(&self, kind: Request) -> Result<SwitchResult, OperateError> {
+    /// Sends the request, and waits for a preparation to end.
+    async fn send(&self, mut kind: Request) -> Result<SwitchResult, OperateError> {
+        // The process ends a preparation after `--timeout`, unless another one takes over.
+        let deadline = Instant::now() + self.server.timeout + CALL_TIMEOUT;
+        loop {
+            if let Some(result) = self.send_once(kind).await? {
+                return Ok(result);
+            }
+
+            if matches!(kind, Request::Confirm(_)) {
+                eprint("The preparation is no longer valid, so the switch repeats its checks.\n")?;
+                kind = Request::Switch;
+            } else if Instant::now() >= deadline {
+                return Err(OperateError::Refused {
+                    what: format!("mirror {}", self.mirror),
+                    code: ErrorCode::REQUEST_TIMED_OUT,
+                    message: Some(
+                        "the preparation keeps starting over, and nothing was changed; check that \
+                         nobody else runs a switch, and try again"
+                            .into(),
+                    ),
+                });
+            }
+        }
+    }
+
+    /// Returns `None` if the preparation is still running or is no longer valid.
+    async fn send_once(&self, kind: Request) -> Result<Option<SwitchResult>, OperateError> {
         let options = SwitchOptions {
             names: self.selection.names.clone(),
             patterns: self.selection.patterns.texts().map(Arc::from).collect(),
@@ -396,9 +449,13 @@ impl SwitchCommand<'_> {
         let request = BeginSwitchRequest {
             mirror_name: self.mirror.into(),
             options: SwitchOptionsFields::of(&options),
-            dry_run: kind == Request::DryRun,
+            dry_run: matches!(kind, Request::DryRun | Request::Prepare(_)),
             ignore_rights: self.flags.ignore_rights,
             is_forwarded: false,
+            preparation_id: match kind {
+                Request::Prepare(id) | Request::Confirm(id) => id,
+                Request::DryRun | Request::Switch => 0,
+            },
         };
         let listener = ServerArgs {
             timeout: CALL_TIMEOUT,
@@ -408,6 +465,7 @@ impl SwitchCommand<'_> {
 
         let what = format!("mirror {}", self.mirror);
         let result = match server.call_if_supported(&what, &request).await? {
+            Some(response) if response.is_unprepared => return Ok(None),
             Some(response) => response.switch,
             None => send_as_stop(&server, &what, request).await?,
         };
@@ -426,7 +484,7 @@ impl SwitchCommand<'_> {
                 patterns: self.selection.quoted_patterns(),
             });
         }
-        Ok(result)
+        Ok(Some(result))
     }
 
     /// The topics and the active clients of a dry run.

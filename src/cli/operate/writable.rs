@@ -1,5 +1,5 @@
-//! Waits until the topics of a failover or a switch are writable on the destination: all partitions
-//! are STOPPED, and the topics' own configs and ACLs are restored. If that takes long, it tells the
+//! Waits until the topics of a failover or a switch are writable on the destination, says so, and
+//! then waits until their remaining configs are restored. If that takes long, it tells the
 //! operator which partitions are holding it up and why. It changes nothing.
 
 use std::collections::BTreeSet;
@@ -13,12 +13,13 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_readiness::Depth;
 use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::{
-    DescribeStopsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
+    DescribeStopsRequest, DescribeStopsResponse, DescribedMirror, DescribedMirrorPartition,
+    DescribedMirrorTopic,
 };
 
 use super::causes::{by_cause, in_state};
 use super::clusters::Clusters;
-use super::console::eprint;
+use super::console::{Output, eprint};
 use super::findings::request_report;
 use super::members::{find_mirror, gather};
 use super::server::{OperateError, Server, ServerArgs};
@@ -36,6 +37,8 @@ struct Delay {
     causes: Vec<String>,
     /// Whether a partition may still be waiting for the source's last records.
     awaits_source: bool,
+    /// Clients can write already, and only configs remain to be restored.
+    is_writable: bool,
 }
 
 impl Delay {
@@ -43,12 +46,14 @@ impl Delay {
         Self {
             causes: vec![cause],
             awaits_source: false,
+            is_writable: false,
         }
     }
 
     fn from_topics(
         mirror: &DescribedMirror,
         names: &BTreeSet<Arc<str>>,
+        restoring: &BTreeSet<Arc<str>>,
         source: &str,
     ) -> Option<Self> {
         let topics = mirror.topics.iter();
@@ -79,6 +84,9 @@ impl Delay {
             .filter(|topic| is_held(topic))
             .map(|topic| &topic.topic_name)
             .collect();
+        let is_writable = causes.is_empty()
+            && held.iter().all(|name| restoring.contains(*name))
+            && shows_stop_of_all(mirror, names);
         if causes.is_empty() && !held.is_empty() {
             causes.push(in_state(
                 &held,
@@ -88,6 +96,7 @@ impl Delay {
         (!causes.is_empty()).then_some(Self {
             causes,
             awaits_source,
+            is_writable,
         })
     }
 
@@ -135,19 +144,49 @@ pub(super) struct WritableWait<'w> {
     pub(super) repeat_command: String,
     /// True for a failover that has no `--abandon-source` yet.
     pub(super) may_abandon_source: bool,
+    /// Printed as soon as clients can write.
+    pub(super) announcement: String,
+    pub(super) output: Output,
 }
 
 impl WritableWait<'_> {
-    /// Waits, and returns true if the topics become writable in time. Errors do not end the wait,
+    /// Waits, and returns true if the topics are writable and restored in time. Errors do not end the wait,
     /// because a process may restart meanwhile.
     pub(super) async fn run(&self) -> Result<bool, OperateError> {
         let started_at = Instant::now();
         let mut has_explained = false;
+        let mut is_writable = false;
         loop {
-            let delay = match self.request_delay().await {
-                Ok(None) => return Ok(true),
+            // Describing thousands of partitions would take CPU time away from stopping them, so
+            // that is done only if the cheaper request shows progress, or for an explanation.
+            let progress = self.request_progress().await.unwrap_or_default();
+            let has_ours = |names: &[Arc<str>]| names.iter().any(|name| self.topics.contains(name));
+            let is_busy = has_ours(&progress.becoming_writable)
+                || (is_writable && has_ours(&progress.awaiting_restore));
+            let next_message = if has_explained {
+                self.server.timeout
+            } else {
+                SHORT_WAIT.min(self.server.timeout)
+            };
+            if is_busy && started_at.elapsed() < next_message {
+                sleep(PAUSE).await;
+                continue;
+            }
+
+            let restoring = BTreeSet::from_iter(progress.awaiting_restore);
+            let delay = match self.request_delay(&restoring).await {
+                Ok(None) if is_writable => return Ok(true),
+                Ok(None) => return self.output.say(&self.announcement).map(|()| true),
                 Ok(Some(delay)) => delay,
                 Err(error) => Delay::from_process(error.first_line()),
+            };
+            if delay.is_writable && !is_writable {
+                self.output.say(&self.announcement)?;
+                is_writable = true;
+            }
+            let delay = Delay {
+                is_writable,
+                ..delay
             };
 
             let waited = started_at.elapsed();
@@ -171,7 +210,12 @@ impl WritableWait<'_> {
 
     /// Says why the topics of an earlier command are not writable yet; `None` if no cause is known.
     pub(super) async fn unfinished_text(&self) -> Option<String> {
-        let delay = self.request_delay().await.ok()??;
+        let progress = self.request_progress().await.unwrap_or_default();
+        let restoring = BTreeSet::from_iter(progress.awaiting_restore);
+        let delay = self.request_delay(&restoring).await.ok()??;
+        if delay.is_writable {
+            return None;
+        }
         Some(format!(
             "{}an earlier command has not made {} writable yet, so do not start clients there:\n{}",
             self.clusters.prefix(),
@@ -180,12 +224,16 @@ impl WritableWait<'_> {
         ))
     }
 
-    async fn request_delay(&self) -> Result<Option<Delay>, OperateError> {
+    /// `restoring` are the writable topics whose configs are not restored yet.
+    async fn request_delay(
+        &self,
+        restoring: &BTreeSet<Arc<str>>,
+    ) -> Result<Option<Delay>, OperateError> {
         let Self { server, mirror, .. } = *self;
         let source = self.clusters.names().source;
         let first = gather(server, Some(mirror)).await?;
         let first = find_mirror(&first, mirror)?;
-        if let Some(delay) = Delay::from_topics(first, &self.topics, source) {
+        if let Some(delay) = Delay::from_topics(first, &self.topics, restoring, source) {
             return Ok(Some(delay));
         }
 
@@ -202,25 +250,28 @@ impl WritableWait<'_> {
         // longer mirrored, which looks like success too. But so does a topic that had nothing to
         // stop. Only a process that has caught up with the state topic can tell them apart.
         if !shows_stop_of_all(first, &self.topics) {
-            self.catch_up().await?;
+            self.request_progress().await?;
         }
 
         let second = gather(server, Some(mirror)).await?;
         let second = find_mirror(&second, mirror)?;
-        Ok(Delay::from_topics(second, &self.topics, source))
+        Ok(Delay::from_topics(second, &self.topics, restoring, source))
     }
 
-    /// Returns once the process has read the state topic to its end, as it does before it answers
-    /// DescribeStops.
-    async fn catch_up(&self) -> Result<(), OperateError> {
+    /// The process reads the state topic to its end before it responds. An older one reports no
+    /// progress.
+    async fn request_progress(&self) -> Result<DescribeStopsResponse, OperateError> {
         let request = DescribeStopsRequest {
             mirror_name: self.mirror.into(),
+            only_progress: true,
         };
         let what = format!("mirror {}", self.mirror);
 
         let server = Server::connect(self.server).await?;
-        server.call_if_supported(&what, &request).await?;
-        Ok(())
+        Ok(server
+            .call_if_supported(&what, &request)
+            .await?
+            .unwrap_or_default())
     }
 
     /// Prints the causes of the delay. `advice` is used unless `--abandon-source` can end the
@@ -243,8 +294,13 @@ impl WritableWait<'_> {
             advice
         };
 
+        let state = if delay.is_writable {
+            format!("is writable, but its topic configs are not restored {time}")
+        } else {
+            format!("is not writable {time}, so do not start clients there")
+        };
         eprint(&format!(
-            "{}{destination} is not writable {time}, so do not start clients there:\n{}{advice}\n",
+            "{}{destination} {state}:\n{}{advice}\n",
             self.clusters.prefix(),
             delay.lines()
         ))

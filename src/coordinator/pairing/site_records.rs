@@ -11,7 +11,6 @@ use truemirror_domain::failback::snapshot::Site;
 use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::short_id::ShortId;
-use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::state_topic::switch::SwitchValue;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 
@@ -48,12 +47,9 @@ impl<'m> SiteRecords<'m> {
             ended: model.noted_topics(NoteKind::Ended, mirror),
             unmirrored: model.hidden_topics(mirror),
             revived: model.noted_topics(NoteKind::Revived, mirror),
-            switch: model.switch(mirror).filter(|switch| {
-                matches!(
-                    switch.step,
-                    SwitchStep::Stop | SwitchStep::Writable | SwitchStep::Done
-                )
-            }),
+            switch: model
+                .switch(mirror)
+                .filter(|switch| switch.step.has_stopped_topics()),
         }
     }
 

@@ -15,7 +15,6 @@ use super::direction::Positions;
 use super::planner::{Act, Plan, TopicPlan, WaitCause};
 use super::snapshot::{Direction, Link, Snapshot, TopicFacts};
 use crate::side::{BySide, Side};
-use crate::state_topic::values::TopicValue;
 
 /// `C` identifies a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,8 +116,8 @@ impl SiteFacts<'_> {
             source: facts.source.record.as_ref(),
             destination: facts.destination.record.as_ref(),
         };
-        if records[side].is_some_and(TopicValue::is_unfinished) || self.fenced[side].contains(name)
-        {
+        let is_withheld = records[side].is_some_and(|record| !record.is_writable());
+        if is_withheld || self.fenced[side].contains(name) {
             return answer(State::Moving, generation.saturating_sub(1));
         }
 

@@ -21,6 +21,9 @@ use super::source_liveness::SILENT;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep};
 use crate::types::TopicPartition;
 
+/// How long the slow facts of a switch stay valid, such as permissions and validated configs.
+pub const PREPARATION_LIFETIME: Duration = Duration::from_secs(300);
+
 /// How long the `Check` step waits for the transactions that were open at its start to end, and for
 /// the destination to catch up.
 const CATCH_UP: Duration = Duration::from_secs(5);
@@ -31,6 +34,9 @@ const QUIET: Duration = Duration::from_secs(3);
 /// Replaces `QUIET` when a write fence is in place. A short wait is still needed, because a request
 /// that was authorized just before the ACLs took effect can still be appended.
 const SETTLE: Duration = Duration::from_millis(250);
+
+/// The pause between two reads of the end offsets, while the switch waits for anything but quiet.
+const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long the switch waits for the processes that mirror the partitions to write their end
 /// offsets to the state topic. Older versions never write them.
@@ -58,7 +64,7 @@ pub type Logs = BTreeMap<TopicPartition, SwitchEnds>;
 pub enum Event {
     /// All partitions are MIRRORING and have these ends. The requests were sent at `asked_at`.
     Read { asked_at: Duration, logs: Logs },
-    /// truemirror has the required permissions.
+    /// The switch is prepared, and truemirror has the required permissions.
     Allowed,
     /// Every broker of the source denies writes.
     Fenced,
@@ -82,7 +88,7 @@ pub enum SwitchAction {
     Read,
     /// Read them after a pause.
     ReadLater,
-    /// Check that truemirror has the permissions for the switch.
+    /// Prepare the switch, and check that truemirror has the permissions for it.
     CheckPermissions,
     /// Deny writes at the source.
     Fence,
@@ -117,7 +123,24 @@ pub struct Progress {
 #[derive(Debug)]
 struct Baseline {
     known_since: Duration,
+    /// How long these ends had been unchanged before the switch began.
+    earlier_quiet: Duration,
     logs: Logs,
+}
+
+impl Baseline {
+    fn new(logs: Logs, now: Duration) -> Self {
+        Self {
+            known_since: now,
+            earlier_quiet: Duration::ZERO,
+            logs,
+        }
+    }
+
+    fn quiet_for(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.known_since)
+            .saturating_add(self.earlier_quiet)
+    }
 }
 
 /// The partitions for which a switch waits.
@@ -172,6 +195,30 @@ impl Progress {
             awaits_recorded_ends_until: None,
             reason: None,
         }
+    }
+
+    /// Takes the ends that the source has had for the last `quiet_for`, while the operator was
+    /// stopping the clients.
+    pub fn count_earlier_quiet(&mut self, logs: Logs, quiet_for: Duration, now: Duration) {
+        self.baseline = Some(Baseline {
+            earlier_quiet: quiet_for,
+            ..Baseline::new(logs, now)
+        });
+    }
+
+    /// The pause of [`SwitchAction::ReadLater`].
+    pub fn pause(&self, now: Duration) -> Duration {
+        let baseline = self
+            .baseline
+            .as_ref()
+            .filter(|_| self.step == SwitchStep::Quiet);
+        let until_quiet =
+            baseline.and_then(|baseline| self.quiet_time().checked_sub(baseline.quiet_for(now)));
+        until_quiet.map_or(POLL_PAUSE, |time| time.min(SETTLE))
+    }
+
+    fn quiet_time(&self) -> Duration {
+        if self.fence { SETTLE } else { QUIET }
     }
 
     pub fn step(&self) -> SwitchStep {
@@ -258,10 +305,8 @@ impl Progress {
 
     /// Returns the baseline. If there is none yet, `logs` becomes it.
     fn baseline(&mut self, logs: &Logs, now: Duration) -> &Baseline {
-        self.baseline.get_or_insert_with(|| Baseline {
-            known_since: now,
-            logs: logs.clone(),
-        })
+        self.baseline
+            .get_or_insert_with(|| Baseline::new(logs.clone(), now))
     }
 
     /// Runs the `Check` step, which gives up if a transaction stays open or the lag is too large. A
@@ -298,7 +343,7 @@ impl Progress {
     /// Advances from `Quiet` toward the stop, as far as these end offsets allow.
     fn compare(&mut self, asked_at: Duration, logs: Logs, now: Duration) -> SwitchAction {
         let baseline = self.baseline(&logs, now);
-        let still_for = asked_at.saturating_sub(baseline.known_since);
+        let still_for = baseline.quiet_for(asked_at);
         let has_moved = |name: &TopicPartition, ends: &SwitchEnds| {
             baseline
                 .logs
@@ -314,8 +359,7 @@ impl Progress {
             return self.wait(undecided.undecided_reason(&self.source));
         }
 
-        let quiet_time = if self.fence { SETTLE } else { QUIET };
-        if still_for < quiet_time {
+        if still_for < self.quiet_time() {
             self.step = SwitchStep::Quiet;
             return SwitchAction::ReadLater;
         }
@@ -336,10 +380,7 @@ impl Progress {
     /// records.
     fn restart_quiet(&mut self, names: &str, logs: Logs, now: Duration) -> SwitchAction {
         self.step = SwitchStep::Quiet;
-        self.baseline = Some(Baseline {
-            known_since: now,
-            logs,
-        });
+        self.baseline = Some(Baseline::new(logs, now));
         self.awaits_recorded_ends_until = None;
 
         let remedy = if self.fence {
@@ -489,6 +530,32 @@ mod tests {
             );
             assert_eq!(switch.on(Event::Allowed, ms(at)), SwitchAction::Read);
             assert_eq!(read(&mut switch, at, [end; 3]), task, "{at} {end}");
+        }
+    }
+
+    #[test]
+    fn quiet_before_the_confirmation_counts_only_if_no_end_offset_has_moved_since() {
+        for (quiet_for, end, task) in [
+            (3_000, 10, SwitchAction::SyncOffsets),
+            (2_000, 10, SwitchAction::ReadLater),
+            (9_000, 11, SwitchAction::ReadLater),
+        ] {
+            let mut switch = progress(Check, false);
+            let ends = SwitchEnds {
+                stable: 10,
+                end: 10,
+                copied: 10,
+                recorded: None,
+            };
+            let logs = [(TopicPartition::new("t", 0), ends)].into();
+            switch.count_earlier_quiet(logs, ms(quiet_for), ms(0));
+
+            assert_eq!(
+                read(&mut switch, 0, [end; 3]),
+                SwitchAction::CheckPermissions
+            );
+            assert_eq!(switch.on(Event::Allowed, ms(0)), SwitchAction::Read);
+            assert_eq!(read(&mut switch, 0, [end; 3]), task, "{quiet_for} {end}");
         }
     }
 

@@ -98,7 +98,7 @@ impl Shard {
     /// the known value changes nothing. But the known value must then be written again
     /// ([`Shard::overtaken`]), because compaction keeps the last record, not the newest state.
     pub fn apply(&mut self, offset: i64, record: StateRecord) {
-        let Some(value) = record.value else {
+        let Some(mut value) = record.value else {
             self.values.remove(&record.key);
             self.overtaken.remove(&record.key);
             return;
@@ -109,6 +109,16 @@ impl Shard {
         if value.state_epoch() < known_epoch {
             self.overtaken.insert(record.key);
             return;
+        }
+
+        if let (StateKey::Mirror { mirror }, StateValue::Mirror(value)) = (&record.key, &mut value)
+            && let Some(switch) = value
+                .switch
+                .as_mut()
+                .filter(|switch| switch.topics.is_empty())
+        {
+            let topics = self.marked_for_switch(mirror, switch.id);
+            Arc::make_mut(switch).topics = topics;
         }
 
         self.overtaken.remove(&record.key);

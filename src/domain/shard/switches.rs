@@ -4,15 +4,11 @@
 
 use std::sync::Arc;
 
-use super::{Command, Draft, StopOptions};
-use crate::state_topic::notes::Note;
+use super::{Command, Draft, Shard, StopOptions};
+use crate::state_topic::notes::{Note, NoteKind, notes_of};
 use crate::state_topic::state::DesiredState;
-use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue, fit_into_record};
 use crate::state_topic::values::TopicValue;
-
-/// The limit for the total length of the topic names in a switch. Its state record has all these
-/// names, and must fit into one batch of the state topic.
-const NAME_BYTES: usize = 200_000;
 
 /// The topics that a request for a switch selects.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -46,13 +42,31 @@ pub enum SwitchRefusal {
          do with: truemirror status"
     )]
     Unmirrored(Arc<str>),
-    #[error("too many topics for one switch; switch them in batches with --topics")]
+    #[error("the command names too many topics; select them with a regular expression instead")]
+    TooManyNames,
+    #[error(
+        "a process of an older version cannot continue a switch of so many topics; upgrade all \
+         processes of this site, or switch the topics in batches with --topics"
+    )]
     TooManyTopics,
+}
+
+impl Shard {
+    /// The topics of a switch whose record does not list them, sorted. Their notes are written
+    /// before that record.
+    pub(super) fn marked_for_switch(&self, mirror: &Arc<str>, id: i32) -> Vec<Arc<str>> {
+        let marks = notes_of(&self.notes, NoteKind::InSwitch, mirror);
+        marks
+            .filter(|(_, note)| **note == Note::InSwitch(id))
+            .map(|(topic, _)| Arc::clone(topic))
+            .collect()
+    }
 }
 
 impl Draft<'_> {
     /// Begins a switch of the topics that `is_selected` selects, or finds the running switch that has
-    /// them. A mirror runs one switch at a time.
+    /// them. A mirror runs one switch at a time. `may_mark` says that all processes know
+    /// [`Note::InSwitch`].
     #[doc(hidden)]
     pub fn begin_switch(
         &mut self,
@@ -60,6 +74,7 @@ impl Draft<'_> {
         options: SwitchOptions,
         is_selected: impl Fn(&Arc<str>) -> bool,
         dry_run: bool,
+        may_mark: bool,
     ) -> Result<Selected, SwitchRefusal> {
         if let Some(topic) = options
             .names
@@ -90,8 +105,10 @@ impl Draft<'_> {
             return Ok(selected);
         }
 
-        let name_bytes: usize = selected.topics.iter().map(|name| name.len()).sum();
-        if name_bytes > NAME_BYTES {
+        if !fit_into_record(&options.names) {
+            return Err(SwitchRefusal::TooManyNames);
+        }
+        if !may_mark && !fit_into_record(&selected.topics) {
             return Err(SwitchRefusal::TooManyTopics);
         }
 
@@ -196,9 +213,32 @@ impl Draft<'_> {
     }
 
     fn put_switch(&mut self, mirror: &Arc<str>, value: SwitchValue) {
-        if let Some(mut record) = self.mirror(mirror).cloned() {
-            record.switch = Some(Arc::new(value));
-            self.put_mirror(mirror, record);
+        let Some(mut record) = self.mirror(mirror).cloned() else {
+            return;
+        };
+
+        let recorded = record.switch.as_ref().map(|old| (old.id, &old.topics));
+        if recorded != Some((value.id, &value.topics)) {
+            self.mark_topics(mirror, &value);
+        }
+        record.switch = Some(Arc::new(value));
+        self.put_mirror(mirror, record);
+    }
+
+    fn mark_topics(&mut self, mirror: &Arc<str>, switch: &SwitchValue) {
+        let marked: &[Arc<str>] = if fit_into_record(&switch.topics) {
+            &[]
+        } else {
+            &switch.topics
+        };
+
+        self.remove_notes(|key| {
+            key.kind == NoteKind::InSwitch
+                && key.mirror == *mirror
+                && marked.binary_search(&key.topic).is_err()
+        });
+        for topic in marked {
+            self.set_note(mirror, topic, Note::InSwitch(switch.id));
         }
     }
 }
@@ -206,7 +246,7 @@ impl Draft<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::{Shard, TopicChange};
+    use crate::shard::TopicChange;
     use crate::state_topic::values::StateKey;
 
     const STOP: StopOptions = StopOptions {
@@ -225,7 +265,7 @@ mod tests {
             draft.remember_mirror(&m, &"source".into(), false, 1);
             draft.begin_topic(&m, &"a".into());
             draft.begin_topic(&m, &"b".into());
-            let begun = draft.begin_switch(&m, SwitchOptions::default(), |_| true, !begins);
+            let begun = draft.begin_switch(&m, SwitchOptions::default(), |_| true, !begins, true);
             assert_eq!(begun.unwrap().id, i32::from(begins));
             for (offset, record) in (0..).zip(draft.into_records()) {
                 shard.apply_record(offset, record);
@@ -239,13 +279,17 @@ mod tests {
     fn the_same_request_joins_a_running_switch_and_a_different_one_is_rejected() {
         let (shard, m, _) = switching();
         let mut draft = Draft::new(&shard);
-        let same = draft.begin_switch(&m, SwitchOptions::default(), |_| true, false);
+        let same = draft.begin_switch(&m, SwitchOptions::default(), |_| true, false, true);
         assert!(same.is_ok_and(|same| same.was_running && same.id == 1));
         let other = SwitchOptions {
             names: vec!["a".into()],
             ..SwitchOptions::default()
         };
-        assert!(draft.begin_switch(&m, other, |_| true, false).is_err());
+        assert!(
+            draft
+                .begin_switch(&m, other, |_| true, false, true)
+                .is_err()
+        );
         assert!(draft.into_records().is_empty());
     }
 

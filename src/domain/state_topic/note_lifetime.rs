@@ -63,6 +63,7 @@ impl NoteKind {
             | Self::ExcessBytes
             | Self::FailoverTime
             | Self::ConfigMismatches
+            | Self::InSwitch
             | Self::Revived => NoteLifetime::UntilStart,
             // `Switched` describes the last stop, so a start should remove it. But an older version
             // leaves the note in place, so the next stop removes it too. A switch writes the note

@@ -148,6 +148,8 @@ pub enum Note {
     TakenBack,
     /// When the mirror first had a state record of the topic, in milliseconds since 1970.
     FirstSeen(i64),
+    /// The topic belongs to the switch with this id, whose record has no room for all names.
+    InSwitch(i32),
 }
 
 impl Note {
@@ -196,6 +198,7 @@ impl Note {
             Self::EpochsNotRaised(_) => NoteKind::EpochsNotRaised,
             Self::TakenBack => NoteKind::TakenBack,
             Self::FirstSeen(_) => NoteKind::FirstSeen,
+            Self::InSwitch(_) => NoteKind::InSwitch,
         }
     }
 
@@ -421,11 +424,12 @@ pub enum NoteKind {
     EpochsNotRaised,
     TakenBack,
     FirstSeen,
+    InSwitch,
 }
 
 impl NoteKind {
     /// Only these kinds can be decoded, so a new kind must be added here.
-    pub const ALL: [Self; 43] = [
+    pub const ALL: [Self; 44] = [
         Self::Ended,
         Self::FirstEnds,
         Self::Repaired,
@@ -469,6 +473,7 @@ impl NoteKind {
         Self::EpochsNotRaised,
         Self::TakenBack,
         Self::FirstSeen,
+        Self::InSwitch,
     ];
 
     /// The key of this note about a whole mirror.

@@ -25,7 +25,10 @@ pub enum SwitchStep {
     Stop,
     /// Waits until clients may write at the destination.
     Writable,
-    /// The destination is writable.
+    /// Restores the remaining topic configs, while clients write.
+    #[doc(hidden)]
+    Restore,
+    /// The destination is writable, and its configs are restored.
     Done,
     /// The switch is being aborted, and removes the ACL that denies writes at the source.
     GivingUp,
@@ -36,7 +39,7 @@ pub enum SwitchStep {
 impl SwitchStep {
     /// All steps. The index is the stored number.
     #[doc(hidden)]
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Check,
         Self::Quiet,
         Self::Records,
@@ -47,6 +50,7 @@ impl SwitchStep {
         Self::Done,
         Self::GivingUp,
         Self::GivenUp,
+        Self::Restore,
     ];
 
     #[doc(hidden)]
@@ -57,6 +61,17 @@ impl SwitchStep {
     #[doc(hidden)]
     pub fn is_over(self) -> bool {
         matches!(self, Self::Done | Self::GivenUp)
+    }
+
+    #[doc(hidden)]
+    pub fn keeps_clients_waiting(self) -> bool {
+        (Self::Quiet..=Self::Writable).contains(&self)
+    }
+
+    /// True once the switch has decided to move its topics.
+    #[doc(hidden)]
+    pub fn has_stopped_topics(self) -> bool {
+        (Self::Stop..=Self::Done).contains(&self)
     }
 
     /// The name of the step, as shown to operators.
@@ -71,6 +86,7 @@ impl SwitchStep {
             Self::Compare => "compare end offsets",
             Self::Stop => "stop mirroring",
             Self::Writable => "make the topics writable",
+            Self::Restore => "restore the topic configs",
             Self::Done => "done",
             Self::GivingUp => "give up",
             Self::GivenUp => "given up",
@@ -114,6 +130,14 @@ pub struct SwitchValue {
     /// The source has partitions that are not mirrored yet. While this is set, all processes
     /// refresh the metadata of both clusters more often.
     pub lacks_partitions: bool,
+}
+
+/// True if these names fit into the record of a switch, which must fit into one batch of the state
+/// topic. The topics of a larger switch are marked by notes instead, and `Shard` collects them.
+pub fn fit_into_record(names: &[Arc<str>]) -> bool {
+    const NAME_BYTES: usize = 200_000;
+
+    names.iter().map(|name| name.len()).sum::<usize>() <= NAME_BYTES
 }
 
 impl SwitchValue {

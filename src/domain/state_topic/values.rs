@@ -493,6 +493,29 @@ impl TopicValue {
             || self.denies_writes()
     }
 
+    /// True once a stop has handed the topic to its clients. Config overrides that they do not
+    /// notice may still have to be restored.
+    #[doc(hidden)]
+    pub fn is_writable(&self) -> bool {
+        self.desired == DesiredState::Stopped
+            && self.belongs_to_clients()
+            && self.recreating.is_none()
+            && self.stop_adds.is_none()
+            && !self.denies_writes()
+    }
+
+    /// True while clients wait for the stop of the topic.
+    #[doc(hidden)]
+    pub fn is_becoming_writable(&self) -> bool {
+        self.desired == DesiredState::Stopped && !self.is_writable()
+    }
+
+    /// True while clients may use the topic, although it still has config overrides.
+    #[doc(hidden)]
+    pub fn awaits_restore(&self) -> bool {
+        self.is_writable() && self.is_unfinished()
+    }
+
     /// The displayed state of a partition with this recorded state. STOPPED shows as STOPPING until
     /// the ACL that denies Write is gone.
     pub fn shown(&self, recorded: PartitionState) -> PartitionState {

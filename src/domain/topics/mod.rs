@@ -16,6 +16,7 @@ pub mod read_only;
 pub mod replication;
 pub mod rescue;
 pub mod restoration;
+pub mod restore_order;
 pub mod selection;
 pub mod size_limit;
 pub mod tiering;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::cleaning::POLICY;
-use super::desired::{ConfigChange, Values, items};
+use super::desired::{ConfigChange, MAX_MESSAGE_BYTES, Values, held_configs, items};
 use crate::state_topic::config_mismatch::ConfigMismatch;
 use crate::state_topic::retention::{RETENTION_LIMITS, RETENTION_MS, Retention};
 
@@ -101,6 +101,33 @@ impl Restoration {
             values.insert(RETENTION_MS.into(), ASSUMED_RETENTION_MS.to_string().into());
         }
         Retention::of(&values)
+    }
+
+    /// Drops the changes of the configs that no longer have their override. Once clients may use
+    /// the topic, its owner may have set them. A retention that is now shorter than the source's
+    /// stays too, but is a mismatch.
+    pub fn keep_values_of_owner(&mut self) {
+        let held = held_configs(&self.source.0, self.current());
+        let is_set_by_owner = |key: &Arc<str>| {
+            let Some(current) = self.current().get(key) else {
+                return false;
+            };
+            let is_intended = self
+                .intended(key)
+                .is_some_and(|value| is_same(&value, current));
+
+            // The override of `max.message.bytes` has no fixed value. A different one is restored
+            // before clients get the topic.
+            let has_lost_override = held
+                .get(key)
+                .map_or(&**key == MAX_MESSAGE_BYTES, |rule| !rule.is_met_by(current));
+            has_lost_override && !is_intended
+        };
+
+        let keys = self.changes.keys().filter(|key| is_set_by_owner(key));
+        for key in Vec::from_iter(keys.cloned()) {
+            self.changes.remove(&key);
+        }
     }
 
     pub fn changes(&self) -> Vec<ConfigChange> {

@@ -60,6 +60,9 @@ struct Validation {
 
 impl Periodic for ConfigWatch<'_> {
     async fn round(&mut self) -> Pause {
+        let MirrorContext { mirror, states, .. } = self.switcher.context();
+        states.model().give_way_to_move(mirror).await;
+
         let epochs = self.held_topics();
         self.results
             .retain(|topic, result| epochs.get(topic) == Some(&result.state_epoch));

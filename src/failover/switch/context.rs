@@ -10,14 +10,16 @@ use tokio::time::timeout;
 use truemirror_config::{NameFilter, NamePatterns};
 use truemirror_domain::failover::epochs::not_raised_warnings;
 use truemirror_domain::failover::switch::Event;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_kafka::offsets::transactions::{describe_wait, open_transactions};
 use truemirror_readiness::{Inspector, Measured};
 use truemirror_sync::configs::ConfigSync;
-use truemirror_sync::groups::{SwitchRounds, late_groups};
+use truemirror_sync::groups::{SwitchRound, SwitchRounds, late_groups};
 use truemirror_sync::jobs::RoundError;
 use truemirror_sync::jobs::context::MirrorContext;
 
+use super::preparations::Preparations;
 use crate::listing::Lister;
 use crate::write_fence::WriteFence;
 
@@ -35,6 +37,7 @@ pub struct Switcher {
     pub group_filter: NameFilter,
     pub fence: WriteFence,
     pub inspector: Arc<Inspector>,
+    pub preparations: Preparations,
 }
 
 impl Switcher {
@@ -72,9 +75,12 @@ impl Switcher {
         }
     }
 
-    pub(super) async fn sync_offsets(&self, topics: &[Arc<str>]) -> Result<(), Event> {
+    pub(super) async fn sync_offsets(&self, topics: &[Arc<str>]) -> Result<SwitchRound, Event> {
         let Some(groups) = &self.groups else {
-            return Ok(());
+            return Ok(SwitchRound {
+                deferred: None,
+                may_skip: true,
+            });
         };
 
         let topics: BTreeSet<_> = topics.iter().cloned().collect();
@@ -90,10 +96,24 @@ impl Switcher {
         not_raised_warnings(&reasons)
     }
 
-    /// The last check before the switch stops mirroring. It applies the rules of
-    /// `truemirror status` to freshly read offsets of all groups, so that no group skips a record
-    /// on the destination. If the last ACL sync has failed, it also applies those rules to the ACLs
-    /// that exist now.
+    /// True if [`Self::check_before_stop`] needs facts that the offset sync does not read: the
+    /// groups of topics that an earlier switch has moved, or the records of a source without topic
+    /// IDs.
+    pub(super) fn needs_more_than_offsets(&self) -> bool {
+        let context = self.context();
+        let model = context.states.model();
+        let without_ids = model.pick_topics(&context.mirror, |record| {
+            record.source_topic_id.is_zero().then_some(())
+        });
+        !without_ids.is_empty()
+            || !model
+                .noted_topics(NoteKind::Switched, &context.mirror)
+                .is_empty()
+    }
+
+    /// Applies the rules of `truemirror status` to freshly read offsets of all groups, so that no
+    /// group skips a record on the destination. If the last ACL sync has failed, it also applies
+    /// those rules to the ACLs that exist now.
     pub(super) async fn check_before_stop(
         &self,
         topics: &[Arc<str>],

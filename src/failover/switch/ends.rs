@@ -23,12 +23,26 @@ pub(super) async fn read_offsets(
     kind: OffsetKind,
     request_timeout: Duration,
 ) -> Result<BTreeMap<TopicPartition, i64>, String> {
-    let log_ends = LogEnds::new(cluster, Lane::Control, request_timeout, [kind]);
+    let offsets = read_several(cluster, partitions, [kind], request_timeout).await?;
+    Ok(offsets
+        .into_iter()
+        .map(|(partition, [offset])| (partition, offset))
+        .collect())
+}
+
+/// Like `read_offsets`. A leader answers the requests in the order of `kinds`, in one round trip.
+async fn read_several<const N: usize>(
+    cluster: &Cluster,
+    partitions: &[TopicPartition],
+    kinds: [OffsetKind; N],
+    request_timeout: Duration,
+) -> Result<BTreeMap<TopicPartition, [i64; N]>, String> {
+    let log_ends = LogEnds::new(cluster, Lane::Control, request_timeout, kinds);
     let responses = log_ends.of_all(partitions).await;
 
     let mut offsets = BTreeMap::new();
     for (partition, response) in responses {
-        let [offset] = response.map_err(|error| {
+        let offset = response.map_err(|error| {
             cluster.request_refresh();
             let name = cluster.name();
             format!(
@@ -61,24 +75,28 @@ pub(super) async fn read_ends(
     context: &MirrorContext,
     partitions: &[TopicPartition],
 ) -> Result<Logs, Event> {
-    let read = |cluster, kind| read_offsets(cluster, partitions, kind, context.request_timeout);
+    let time_limit = context.request_timeout;
 
     // The log end offset is read after the last stable offset. If they are equal, no transaction
     // was open.
-    let at_source = ask_source(&context.source, async {
-        let stable_offsets = read(&context.source, LastStable).await?;
-        let log_ends = read(&context.source, LogEnd).await?;
-        Ok((stable_offsets, log_ends))
-    });
-    let at_destination = read(&context.destination, HighWatermark);
-    let (at_source, at_destination) = tokio::join!(at_source, at_destination);
-    let (stable_offsets, log_ends) = at_source?;
-    let copied_ends = at_destination.map_err(Event::Waiting)?;
+    let source_ends = read_several(
+        &context.source,
+        partitions,
+        [LastStable, LogEnd],
+        time_limit,
+    );
+    let (source_ends, copied_ends) = tokio::join!(
+        ask_source(&context.source, source_ends),
+        read_offsets(&context.destination, partitions, HighWatermark, time_limit)
+    );
+    let source_ends = source_ends?;
+    let copied_ends = copied_ends.map_err(Event::Waiting)?;
 
-    // Each of the three maps has every partition, so their entries line up.
-    let other_ends = log_ends.into_values().zip(copied_ends.into_values());
+    // Both maps have every partition, so their entries line up.
     let mut logs = Logs::new();
-    for ((partition, stable), (end, copied)) in stable_offsets.into_iter().zip(other_ends) {
+    for ((partition, [stable, end]), copied) in
+        source_ends.into_iter().zip(copied_ends.into_values())
+    {
         let key = MirrorPartition::new(&context.mirror, &partition.topic, partition.partition);
         let history = context.states.model().history(&key);
         let ends = SwitchEnds {

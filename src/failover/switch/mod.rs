@@ -13,6 +13,7 @@ mod last_rounds;
 mod late_records;
 mod losses;
 mod partitions;
+mod preparations;
 mod prerequisites;
 mod run;
 mod share_groups;
@@ -25,6 +26,7 @@ use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 
 pub use self::context::Switcher;
+pub use self::preparations::Preparations;
 use self::run::{Interrupted, SwitchClock, SwitchRun};
 
 /// The pause before an interrupted switch resumes from its switch record.
@@ -75,7 +77,8 @@ impl SwitchJob<'_> {
     /// still be in place. This process must not remove it: another process may have continued the
     /// switch and made the destination writable.
     fn warn_of_fence(&mut self, switch: &SwitchValue) {
-        let may_have_fence = switch.options.fence && switch.step != SwitchStep::Writable;
+        let may_have_fence = switch.options.fence
+            && !matches!(switch.step, SwitchStep::Writable | SwitchStep::Restore);
         if !may_have_fence || self.warned_switch_id == switch.id {
             return;
         }

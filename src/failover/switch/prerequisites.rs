@@ -1,56 +1,146 @@
-//! Checks at the start of a planned switch that both clusters will allow each of its steps, so that
-//! a missing permission aborts it before any client is affected. It creates no ACL, and does not
-//! stop mirroring.
+//! The slow work of a switch, which it does while the clients still run: it checks that both
+//! clusters will allow each step, and syncs everything once, so that little is left to do later. It
+//! creates no fence, and does not stop mirroring.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::Instant;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failover::switch::Event;
+use truemirror_domain::failover::switch::{Event, PREPARATION_LIFETIME};
+use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::switch::SwitchOptions;
+use truemirror_domain::status::JobName;
+use truemirror_kafka::admin::effective;
+use truemirror_kafka::cluster::Lane;
+use truemirror_readiness::Measured;
+use truemirror_sync::configs::final_changes::FinalChanges;
+use truemirror_sync::jobs::Jobs;
 
 use super::context::Switcher;
+use super::ends::ask_source;
+use super::last_rounds::check_failures;
 use crate::epochs::missing_election_permission;
 
+/// After this time, the source's retention is read again before the stop. If a raise were missed,
+/// the destination would delete records that their owner wants to keep.
+const RETENTION_LIFETIME: Duration = Duration::from_secs(10);
+
+/// The result of a preparation. It has no offsets, because those are always read afresh.
+#[derive(Clone, Debug)]
+pub(super) struct Prepared {
+    at: Instant,
+    /// The topics whose final configs were validated, sorted.
+    pub(super) topics: Vec<Arc<str>>,
+    /// The source's retention before its configs were synced.
+    retentions: BTreeMap<Arc<str>, Retention>,
+    /// They are reported only if the switch reaches its stop.
+    pub(super) warnings: Vec<String>,
+}
+
+impl Prepared {
+    pub(super) fn is_valid(&self) -> bool {
+        self.at.elapsed() < PREPARATION_LIFETIME
+    }
+}
+
 impl Switcher {
-    /// Checks the permissions for the write fence (an ACL that denies Write on the source), for
-    /// leader elections, for restoring the topic configs that are overridden during mirroring, and
-    /// for consumer offsets. The offsets are checked by running a normal round of offset sync.
-    ///
-    /// `config_sync` is a last sync of the topic configs. It can change the values to restore, so
-    /// it completes before they are validated.
+    /// Checks the permissions for the write fence and for leader elections. Changes nothing.
     pub(super) async fn check_permissions(
         &self,
         topics: &[Arc<str>],
         options: &SwitchOptions,
-        config_sync: impl Future<Output = ()>,
-    ) -> Event {
+    ) -> Result<(), Event> {
         if let Some(blocker) = self.context().states.old_version_blocker() {
-            return Event::Blocker(blocker);
+            return Err(Event::Blocker(blocker));
         }
 
         if options.fence
             && let Err(error) = self.fence.check(topics).await
         {
-            return Event::Blocker(chain(&error).to_string());
+            return Err(Event::Blocker(chain(&error).to_string()));
         }
 
         if options.raise_epochs
             && let Some(missing) = Box::pin(missing_election_permission(self.context())).await
         {
-            return Event::Blocker(format!("--raise-epochs: {missing}"));
+            return Err(Event::Blocker(format!("--raise-epochs: {missing}")));
         }
+        Ok(())
+    }
 
+    /// Prepares a switch of these sorted topics. After `Event::Waiting`, the caller calls it again.
+    #[truemirror_host::boxed]
+    pub(super) async fn prepare(
+        &self,
+        topics: &[Arc<str>],
+        options: &SwitchOptions,
+    ) -> Result<Prepared, Event> {
+        self.check_permissions(topics, options).await?;
+
+        // The last sync of the configs can change the values to restore, so it precedes their
+        // validation.
         let configs = async {
-            config_sync.await;
-            self.validate_final_configs(topics, options).await
+            let retentions = self.read_retentions(topics).await?;
+            let topic_set = topics.iter().cloned().collect();
+            self.configs.clone().last_round(&topic_set).await;
+            self.validate_final_configs(topics, options).await?;
+            Ok(retentions)
         };
-        let consumer_offsets = async { Ok(self.sync_offsets(topics).await) };
+        // While clients run, some offsets always wait for the next round. Only an error counts.
+        let offsets = async {
+            self.sync_offsets(topics).await?;
+            self.check_before_stop(topics, &Measured::default()).await
+        };
+        let (retentions, ()) = tokio::try_join!(Box::pin(configs), Box::pin(offsets))?;
 
-        // A retriable error from offset sync does not mean that a permission is missing, so it is
-        // ignored here. A later step of the switch syncs the offsets again.
-        match tokio::try_join!(configs, consumer_offsets) {
-            Err(blocker) | Ok(((), Err(blocker @ Event::Blocker(_)))) => blocker,
-            Ok(_) => Event::Allowed,
+        let (mut warnings, mut failed_jobs) = tokio::join!(
+            Box::pin(self.losses(topics)),
+            self.context().jobs.last_rounds(&Jobs::OF_SETTINGS)
+        );
+        // The ACLs are synced again before the stop, and a failure is judged then.
+        failed_jobs.remove(&JobName::Acls);
+        check_failures(failed_jobs, &mut warnings)?;
+
+        Ok(Prepared {
+            at: Instant::now(),
+            topics: topics.to_vec(),
+            retentions,
+            warnings,
+        })
+    }
+
+    /// True if the retention of a source topic has changed since the preparation.
+    pub(super) async fn has_retention_changed(&self, prepared: &Prepared) -> Result<bool, Event> {
+        if prepared.at.elapsed() < RETENTION_LIFETIME {
+            return Ok(false);
         }
+
+        let topics: Vec<_> = prepared.retentions.keys().cloned().collect();
+        Ok(self.read_retentions(&topics).await? != prepared.retentions)
+    }
+
+    async fn read_retentions(
+        &self,
+        topics: &[Arc<str>],
+    ) -> Result<BTreeMap<Arc<str>, Retention>, Event> {
+        let context = self.context();
+        let connecting = async {
+            let connection = context.source.any(Lane::Control).await;
+            connection.map_err(|error| chain(&error).to_string())
+        };
+        let requests = FinalChanges {
+            connection: ask_source(&context.source, connecting).await?,
+            timeout: context.request_timeout,
+        };
+
+        let described = requests.describe(topics, &BTreeSet::new()).await;
+        let described =
+            described.map_err(|error| Event::Unresponsive(chain(&error).to_string()))?;
+        let retentions = described
+            .into_iter()
+            .map(|(topic, configs)| (topic, Retention::of(&effective(&configs))));
+        Ok(retentions.collect())
     }
 }

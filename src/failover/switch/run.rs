@@ -1,6 +1,6 @@
-//! Carries out one planned switch: checks permissions, denies Write on the source if requested (the
+//! Carries out one planned switch: prepares it, denies Write on the source if requested (the
 //! *write fence*), waits for the destination to catch up, syncs the final consumer offsets, ends
-//! mirroring (the *stop*), and waits until the topics are writable. Each step is written to the
+//! mirroring (the *stop*), and waits until the topics are writable and restored. Each step is written to the
 //! *switch record* in truemirror's state topic before it takes effect, so that another process can
 //! resume. `domain::failover::switch` chooses the next task, and decides when the destination has
 //! caught up.
@@ -15,11 +15,13 @@ use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::{Event, Progress, SwitchAction};
+use truemirror_domain::release::Release;
 use truemirror_domain::shard::{Command, StopOptions, SwitchRefusal};
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
+use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue, fit_into_record};
 use truemirror_domain::status::JobName;
+use truemirror_domain::types::TopicPartition;
 use truemirror_readiness::Measured;
 use truemirror_wire::mirror_rpc::is_for_all;
 
@@ -28,9 +30,11 @@ use super::context::event_from_sync_error;
 use super::ends::read_ends;
 use super::last_rounds::check_failures;
 use super::late_records::late_records_warning;
+use super::preparations::{Facts, Quiet};
+use super::prerequisites::Prepared;
 use super::states::Writability;
 
-/// The pause between two polls of end offsets or partition states.
+/// The pause between two polls of the partition states.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 /// The additional pause between two polls of the states, unless the state topic changes.
@@ -43,15 +47,16 @@ const REASON_PAUSE: Duration = Duration::from_secs(2);
 /// How long a comparison of the end offsets remains valid as the basis for the stop.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(5);
 
-/// A switch validates in advance the config changes with which it will restore its topics. If that
-/// validation is older than this, it is repeated before the stop.
-const VALIDATION_LIFETIME: Duration = Duration::from_secs(10);
+/// Until its last comparison, a switch lists the source's partitions again only after this time.
+const LISTING_LIFETIME: Duration = Duration::from_secs(2);
+
+/// How often a switch that waits for its topics records the time that has passed.
+const TIME_PAUSE: Duration = Duration::from_secs(30);
 
 /// The timeout for removing the write fence. After that, the write fence job keeps trying.
 const LIFT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The timeout for the final check of the source. It is short because the destination is already
-/// writable and the operator is waiting.
+/// The timeout for the final check of the source. It is short because the operator is waiting.
 const LAST_READING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time since the start of a switch: the elapsed time in the switch record when this process
@@ -94,14 +99,18 @@ pub(super) struct SwitchRun<'s> {
     clock: SwitchClock,
     /// The switch record as this process last wrote it, plus the changes for the next write.
     switch: SwitchValue,
-    /// Warnings about records and consumer offsets that applications may miss. They are reported
-    /// only if the switch reaches its stop. `None` until this process has checked for them.
-    losses: Option<Vec<String>>,
-    /// The warnings about share groups, the write fence and the sync jobs. Each offset sync
-    /// replaces them, because a cause can go away while the switch waits.
+    /// `None` until this process has prepared the switch.
+    prepared: Option<Prepared>,
+    /// The warnings about share groups, the write fence and the ACL sync. Each offset sync replaces
+    /// them, because a cause can go away while the switch waits.
     last_warnings: Vec<String>,
-    /// When this process last validated the config changes that will restore the topics.
-    validated_at: Option<Instant>,
+    listing: Option<Listing>,
+}
+
+/// The partitions of the switch, when all of them were MIRRORING.
+struct Listing {
+    at: Instant,
+    partitions: Vec<TopicPartition>,
 }
 
 impl<'s> SwitchRun<'s> {
@@ -110,9 +119,9 @@ impl<'s> SwitchRun<'s> {
             switcher,
             clock,
             switch,
-            losses: None,
+            prepared: None,
             last_warnings: Vec::new(),
-            validated_at: None,
+            listing: None,
         }
     }
 
@@ -120,7 +129,9 @@ impl<'s> SwitchRun<'s> {
         loop {
             match self.switch.step {
                 SwitchStep::Stop => self.stop(Instant::now()).await?,
-                SwitchStep::Writable => Box::pin(self.wait_until_writable()).await?,
+                SwitchStep::Writable | SwitchStep::Restore => {
+                    Box::pin(self.wait_until_restored()).await?
+                }
                 SwitchStep::GivingUp => Box::pin(self.give_up()).await?,
                 SwitchStep::Done | SwitchStep::GivenUp => return Ok(()),
                 _ => Box::pin(self.run_until_decided()).await?,
@@ -162,7 +173,12 @@ impl<'s> SwitchRun<'s> {
         }
 
         let is_new_reason = reason != self.switch.reason.as_deref();
-        if is_new_reason && self.time_since_last_record() >= REASON_PAUSE {
+        let pause = if is_new_reason {
+            REASON_PAUSE
+        } else {
+            TIME_PAUSE
+        };
+        if self.time_since_last_record() >= pause {
             self.record(step, reason).await?;
         }
         Ok(())
@@ -176,6 +192,15 @@ impl<'s> SwitchRun<'s> {
             self.switcher.source_name(),
             self.clock.now(),
         );
+        if let Some(Facts { prepared, quiet }) =
+            self.switcher.preparations.take(&self.switch.options)
+        {
+            self.prepared = Some(prepared);
+            if let Some(Quiet { since, logs }) = quiet {
+                progress.count_earlier_quiet(logs, since.elapsed(), self.clock.now());
+            }
+        }
+
         let mut task = SwitchAction::Read;
         let mut last_task_began = Instant::now();
 
@@ -196,7 +221,7 @@ impl<'s> SwitchRun<'s> {
                 SwitchAction::GiveUp(reason) => {
                     return self.record(SwitchStep::GivingUp, Some(reason)).await;
                 }
-                SwitchAction::ReadLater => sleep(POLL_PAUSE).await,
+                SwitchAction::ReadLater => sleep(progress.pause(self.clock.now())).await,
                 SwitchAction::Read
                 | SwitchAction::CheckPermissions
                 | SwitchAction::Fence
@@ -217,9 +242,15 @@ impl<'s> SwitchRun<'s> {
 
     async fn do_task(&mut self, task: &SwitchAction) -> Result<Event, Interrupted> {
         match task {
-            SwitchAction::CheckPermissions => Ok(self.prepare_and_check_permissions().await),
+            SwitchAction::CheckPermissions => {
+                Ok(self.ensure_prepared().await.err().unwrap_or(Event::Allowed))
+            }
             SwitchAction::Fence => Ok(self.set_fence().await),
-            SwitchAction::SyncOffsets => Ok(self.copy_last_changes().await),
+            SwitchAction::SyncOffsets => Ok(self
+                .copy_last_changes()
+                .await
+                .err()
+                .unwrap_or(Event::OffsetsSynced)),
             SwitchAction::Read
             | SwitchAction::ReadLater
             | SwitchAction::Stop
@@ -227,22 +258,31 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
-    async fn prepare_and_check_permissions(&mut self) -> Event {
-        let switcher = self.switcher;
-        let topics = &self.switch.topics;
+    /// Prepares the switch, unless a preparation is still valid. A process that has resumed the
+    /// switch gets here with the fence in place.
+    async fn ensure_prepared(&mut self) -> Result<(), Event> {
+        let SwitchValue {
+            topics, options, ..
+        } = &self.switch;
+        let Some(prepared) = self
+            .prepared
+            .as_mut()
+            .filter(|prepared| prepared.is_valid())
+        else {
+            self.prepared = Some(self.switcher.prepare(topics, options).await?);
+            return Ok(());
+        };
 
-        // Sync the topic configs for the last time now, before the write fence is set, so that this
-        // does not prolong the time in which producers cannot write.
-        let topic_set = topics.iter().cloned().collect();
-        let config_sync = switcher.configs.clone().last_round(&topic_set);
-
-        let (losses, event) = tokio::join!(
-            Box::pin(switcher.losses(topics)),
-            Box::pin(switcher.check_permissions(topics, &self.switch.options, config_sync))
-        );
-        self.losses = Some(losses);
-        self.validated_at = Some(Instant::now());
-        event
+        let mut added = topics.clone();
+        added.retain(|topic| prepared.topics.binary_search(topic).is_err());
+        if !added.is_empty() {
+            self.switcher.check_permissions(&added, options).await?;
+            self.switcher
+                .validate_final_configs(&added, options)
+                .await?;
+            prepared.topics.clone_from(topics);
+        }
+        Ok(())
     }
 
     async fn set_fence(&self) -> Event {
@@ -252,65 +292,59 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
-    /// Syncs the final consumer offsets, and runs the other sync jobs one last time.
-    async fn copy_last_changes(&mut self) -> Event {
+    /// Syncs the final consumer offsets and the ACLs. Clients are waiting, so this reads the groups
+    /// a second time only if the first read leaves a doubt.
+    async fn copy_last_changes(&mut self) -> Result<(), Event> {
+        self.ensure_prepared().await?;
+
         let switcher = self.switcher;
         let topics = &self.switch.topics;
-
-        // This process has not checked for losses yet if it resumed the switch after the step that
-        // checks the permissions.
-        if self.losses.is_none() {
-            self.losses = Some(Box::pin(switcher.losses(topics)).await);
-        }
-
-        if self
-            .validated_at
-            .is_none_or(|at| at.elapsed() > VALIDATION_LIFETIME)
-        {
-            if let Err(blocker) = switcher
-                .validate_final_configs(topics, &self.switch.options)
-                .await
-            {
-                return blocker;
-            }
-            self.validated_at = Some(Instant::now());
-        }
-
         let is_fenced = self.switch.options.fence;
         let fence_warning = is_fenced.then(|| Box::pin(switcher.fence.hand_over_warning(topics)));
+        let retention = self
+            .prepared
+            .as_ref()
+            .map(|prepared| Box::pin(switcher.has_retention_changed(prepared)));
 
         // Open transactions are checked here, before the end offsets are compared again. That
         // comparison then includes the markers of all transactions that have ended by now.
-        let (transactions, consumer_offsets, share_group_warning, fence_warning, failed_jobs) = tokio::join!(
+        let (transactions, round, failed_jobs, retention, share_group_warning, fence_warning) = tokio::join!(
             switcher.check_transactions(topics),
             switcher.sync_offsets(topics),
+            switcher.context().jobs.last_rounds(&[JobName::Acls]),
+            OptionFuture::from(retention),
             Box::pin(switcher.share_group_warning(topics)),
             OptionFuture::from(fence_warning),
-            switcher.context().jobs.last_rounds()
         );
         self.last_warnings = Vec::from_iter(share_group_warning);
         self.last_warnings.extend(fence_warning.flatten());
+
+        if retention.transpose()? == Some(true) {
+            self.prepared = None;
+            return Err(Event::Waiting(
+                "the retention of a topic has just changed".to_owned(),
+            ));
+        }
 
         let measured = Measured {
             has_failed_acl_sync: failed_jobs.contains_key(&JobName::Acls),
             ..Measured::default()
         };
-        let jobs = check_failures(failed_jobs, &mut self.last_warnings);
-        if let Err(event) = jobs.and(transactions).and(consumer_offsets) {
-            return event;
+        check_failures(failed_jobs, &mut self.last_warnings)?;
+        transactions?;
+        let round = round?;
+        if let Some(reason) = round.deferred {
+            return Err(Event::Waiting(reason));
         }
 
-        if let Err(event) = switcher.check_before_stop(topics, &measured).await {
-            return event;
+        if round.may_skip || measured.has_failed_acl_sync || switcher.needs_more_than_offsets() {
+            switcher.check_before_stop(topics, &measured).await?;
         }
 
-        match switcher.carry_late_offsets(&self.switch.options).await {
-            Ok(warnings) => {
-                self.last_warnings.extend(warnings);
-                Event::OffsetsSynced
-            }
-            Err(error) => event_from_sync_error(error),
-        }
+        let warnings = switcher.carry_late_offsets(&self.switch.options).await;
+        self.last_warnings
+            .extend(warnings.map_err(event_from_sync_error)?);
+        Ok(())
     }
 
     /// Updates the switch's topics to those that the source has added or deleted, and reads the end
@@ -340,23 +374,58 @@ impl<'s> SwitchRun<'s> {
             // Drop the topics that are no longer mirrored. A recreated topic is added to the switch
             // again as soon as its mirroring restarts.
             self.switch.topics = remaining;
+            self.listing = None;
             self.record(step, None).await?;
         }
 
+        // The last comparison always has a new listing, so no partition escapes it.
+        let listing = self.listing.take().filter(|listing| {
+            step != SwitchStep::Compare && listing.at.elapsed() < LISTING_LIFETIME
+        });
+        let listing = match listing {
+            Some(listing) => listing,
+            None => match Box::pin(self.list_partitions()).await? {
+                Ok(partitions) => Listing {
+                    at: Instant::now(),
+                    partitions,
+                },
+                Err(event) => return Ok(event),
+            },
+        };
+
+        match read_ends(context, &listing.partitions).await {
+            Ok(logs) => {
+                self.listing = Some(listing);
+                Ok(Event::Read { asked_at, logs })
+            }
+            Err(event) => Ok(event),
+        }
+    }
+
+    /// Returns the partitions of the switch if all of them are MIRRORING, and adds the source's new
+    /// topics to it.
+    async fn list_partitions(&mut self) -> Result<Result<Vec<TopicPartition>, Event>, Interrupted> {
+        let switcher = self.switcher;
+        let step = self.switch.step;
         let listed = switcher
             .list_partitions(&self.switch.topics, &self.switch.options.patterns)
             .await;
         let partitions = match listed {
             Ok(partitions) => partitions,
-            Err(event) => return Ok(event),
+            Err(event) => return Ok(Err(event)),
         };
 
         if !partitions.added_topics.is_empty() {
-            self.switch.topics.extend(partitions.added_topics);
-            self.switch.topics.sort();
-            self.validated_at = None;
+            let mut topics = [partitions.added_topics, self.switch.topics.clone()].concat();
+            if !fit_into_record(&topics) && !self.are_all_current() {
+                return Ok(Err(Event::Blocker(
+                    SwitchRefusal::TooManyTopics.to_string(),
+                )));
+            }
+            topics.sort();
+            self.switch.topics = topics;
             self.record(step, None).await?;
-            return Ok(Event::Added);
+            return Ok(Err(Event::Added));
         }
 
         let lacks_partitions = !partitions.not_begun.is_empty();
@@ -364,16 +433,19 @@ impl<'s> SwitchRun<'s> {
             self.switch.lacks_partitions = lacks_partitions;
             self.record(step, None).await?;
         }
-        if let Some(partition) = partitions.not_begun.first() {
-            return Ok(Event::Waiting(format!(
+        Ok(match partitions.not_begun.first() {
+            Some(partition) => Err(Event::Waiting(format!(
                 "mirroring of {partition} has not started"
-            )));
-        }
+            ))),
+            None => Ok(partitions.mirroring),
+        })
+    }
 
-        match read_ends(switcher.context(), &partitions.mirroring).await {
-            Ok(logs) => Ok(Event::Read { asked_at, logs }),
-            Err(event) => Ok(event),
-        }
+    fn are_all_current(&self) -> bool {
+        self.switcher
+            .context()
+            .states
+            .all_run(Release::SHORT_SWITCH)
     }
 
     fn add_warning(&mut self, warning: String) {
@@ -385,8 +457,11 @@ impl<'s> SwitchRun<'s> {
     /// Records the stop of all topics. From then on the switch cannot be aborted. `compared_at` is
     /// when the last comparison of the end offsets began.
     async fn stop(&mut self, compared_at: Instant) -> Result<(), Interrupted> {
-        let losses = self.losses.take().unwrap_or_default();
-        for warning in losses.into_iter().chain(take(&mut self.last_warnings)) {
+        let prepared = self.prepared.take().into_iter();
+        for warning in prepared
+            .flat_map(|prepared| prepared.warnings)
+            .chain(take(&mut self.last_warnings))
+        {
             self.add_warning(warning);
         }
         self.switch.spend(self.time_since_last_record());
@@ -423,15 +498,20 @@ impl<'s> SwitchRun<'s> {
         self.record(SwitchStep::Writable, None).await
     }
 
-    /// Waits until the topics are writable on the destination, and completes the switch. This has
-    /// no timeout, because a stop cannot be aborted. The switch record says what it is waiting for.
-    async fn wait_until_writable(&mut self) -> Result<(), Interrupted> {
+    /// Waits until the topics are writable and their configs are restored, and completes the
+    /// switch. This has no timeout, because a stop cannot be aborted. The switch record says what it
+    /// is waiting for.
+    async fn wait_until_restored(&mut self) -> Result<(), Interrupted> {
         let mut changes = self.switcher.context().states.model().watch();
         loop {
             match self.writability() {
-                Writability::Writable => break,
-                Writability::NotYet(reason) => {
-                    self.record_progress(SwitchStep::Writable, Some(&reason))
+                Writability::Restored => break,
+                Writability::Writable(reason) if self.are_all_current() => {
+                    self.record_progress(SwitchStep::Restore, Some(&reason))
+                        .await?;
+                }
+                Writability::Writable(reason) | Writability::NotYet(reason) => {
+                    self.record_progress(self.switch.step, Some(&reason))
                         .await?;
                 }
                 Writability::Never(reason) => {
@@ -443,6 +523,11 @@ impl<'s> SwitchRun<'s> {
             // away from stopping them.
             sleep(POLL_PAUSE).await;
             timeout(UNCHANGED_PAUSE, changes.changed()).await.ok();
+        }
+
+        // The command tells the operator to start the clients when it sees this step.
+        if self.are_all_current() {
+            self.record_progress(SwitchStep::Restore, None).await?;
         }
 
         let topics = &self.switch.topics;
@@ -472,7 +557,7 @@ impl<'s> SwitchRun<'s> {
         let mirror = &context.mirror;
 
         let has_read_stop = model.switch(mirror).is_some_and(|switch| {
-            switch.id == self.switch.id && switch.step == SwitchStep::Writable
+            switch.id == self.switch.id && switch.step >= SwitchStep::Writable
         });
         if !has_read_stop {
             return Writability::NotYet("this process has not read the new states yet".to_owned());

@@ -1,6 +1,6 @@
 //! Decides from the recorded states of topics and partitions whether a switch can proceed. Before
 //! the switch stops mirroring, every partition must be MIRRORING. Afterwards, the topics are
-//! writable once all partitions are STOPPED and their configs are restored. These functions send no
+//! writable once all partitions are STOPPED and nothing keeps clients out. These functions send no
 //! requests.
 
 use std::sync::Arc;
@@ -71,7 +71,10 @@ pub(super) fn check_partition(
 /// mirroring.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Writability {
-    Writable,
+    /// Clients can write, and all configs are restored.
+    Restored,
+    /// Clients can write, and the switch waits for the remaining configs, for this reason.
+    Writable(String),
     /// The switch waits, for this reason.
     NotYet(String),
     /// The switch is aborted, for this reason.
@@ -98,11 +101,17 @@ impl Writability {
             return Self::NotYet(format!("{partition} is {state}"));
         }
 
+        if let Some((topic, _)) = records.iter().find(|(_, record)| !record.is_writable()) {
+            return Self::NotYet(format!(
+                "topic {topic} still has a fence or a config override"
+            ));
+        }
+
         match records.iter().find(|(_, record)| record.is_unfinished()) {
-            Some((topic, _)) => Self::NotYet(format!(
+            Some((topic, _)) => Self::Writable(format!(
                 "the configs of topic {topic} have not been restored yet"
             )),
-            None => Self::Writable,
+            None => Self::Restored,
         }
     }
 }
@@ -187,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_destination_is_writable_once_partitions_stop_and_configs_are_restored() {
+    fn the_destination_is_writable_before_all_configs_are_restored() {
         let orders: Arc<str> = "orders".into();
         let stopped = topic(DesiredState::Stopped);
         let held = TopicValue {
@@ -206,16 +215,26 @@ mod tests {
         );
 
         let cases = [
-            (stopped, None, Writability::Writable),
+            (stopped, None, Writability::Restored),
+            (
+                TopicValue {
+                    last_round_made: true,
+                    ..held.clone()
+                },
+                None,
+                Writability::Writable(
+                    "the configs of topic orders have not been restored yet".into(),
+                ),
+            ),
             (
                 held.clone(),
                 None,
-                not_yet("the configs of topic orders have not been restored yet"),
+                not_yet("topic orders still has a fence or a config override"),
             ),
             (
                 denied,
                 None,
-                not_yet("the configs of topic orders have not been restored yet"),
+                not_yet("topic orders still has a fence or a config override"),
             ),
             (held, stopping.clone(), not_yet("orders-0 is STOPPING")),
             (topic(DesiredState::Mirroring), stopping, restarted),
@@ -223,6 +242,6 @@ mod tests {
         for (record, unstopped, expected) in cases {
             assert_eq!(Writability::of(&[(&orders, record)], unstopped), expected);
         }
-        assert_eq!(Writability::of(&[], None), Writability::Writable);
+        assert_eq!(Writability::of(&[], None), Writability::Restored);
     }
 }

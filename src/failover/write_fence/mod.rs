@@ -131,6 +131,7 @@ impl WriteFence {
     }
 
     fn stopping_upstream(&self, topics: &[Arc<str>]) -> Vec<Arc<str>> {
+        let topics = BTreeSet::from_iter(topics);
         self.upstream_records()
             .into_iter()
             .filter(|(topic, record)| will_remove_denial(record) && topics.contains(topic))

@@ -86,6 +86,14 @@ pub fn effective(configs: &Configs) -> Values {
         .collect()
 }
 
+/// The broker defaults that the configs of a topic reveal.
+pub fn default_values(configs: &Configs) -> Values {
+    let values = configs.iter();
+    values
+        .filter_map(|(key, entry)| Some((Arc::clone(key), entry.default.clone()?)))
+        .collect()
+}
+
 /// All effective values of a topic, and the values that are set on the topic itself.
 pub fn topic_configs(configs: &Configs) -> SourceConfigs {
     let own = configs

@@ -48,7 +48,7 @@ const COORDINATORS_AT_ONCE: usize = 1_000;
 
 /// The number of batched OffsetFetch requests in flight, so that thousands of groups do not cost
 /// one round trip per batch.
-const BATCHES_IN_FLIGHT: usize = 4;
+const BATCHES_IN_FLIGHT: usize = 20;
 
 /// Why a request about groups has no usable response.
 #[derive(Clone, Debug, thiserror::Error)]

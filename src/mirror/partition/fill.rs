@@ -99,9 +99,7 @@ impl Partition {
         }
 
         let switch = cx.parts.states.model().switch(&cx.name);
-        switch.is_some_and(|switch| {
-            !switch.step.is_over() && switch.topics.contains(&self.name.topic)
-        })
+        switch.is_some_and(|switch| switch.has(&self.name.topic))
     }
 
     pub(crate) fn hole_sent(&mut self, cx: &Context) {

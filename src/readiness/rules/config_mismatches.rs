@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
@@ -14,6 +15,43 @@ use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
 type Mismatches = BTreeMap<Arc<str>, Vec<ConfigMismatch>>;
+
+/// How long a switch may take to restore the configs before `status` asks for an action.
+const RESTORE_TIME: Duration = Duration::from_secs(60);
+
+/// Reports writable topics that still have their config overrides. Without a retention, they fill
+/// the disks.
+pub(crate) fn pending_restore(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    let mut topics = facts.states.awaiting_restore(facts.mirror);
+    if let Some(switch) = facts.states.switch(facts.mirror)
+        && switch.time_of(switch.step) < RESTORE_TIME
+    {
+        topics.retain(|topic| !switch.has(topic));
+    }
+    if topics.is_empty() {
+        return None;
+    }
+
+    let destination = facts.destination.name();
+    let text = format!(
+        "clients can write to {} on {destination}, but the configs have not been restored yet, so \
+         no records expire there",
+        in_words(&topics)
+    );
+    let remedy = format!(
+        "truemirror keeps trying. If this stays, check that the controller of {destination} is up, \
+         and look for the cause in truemirror's log there"
+    );
+    Some(
+        Finding::new(
+            Severity::ActionNeeded,
+            Code::ConfigNotRestored,
+            text,
+            remedy,
+        )
+        .about(topics),
+    )
+}
 
 pub(crate) fn config_mismatch_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     let (shortened, others): (Mismatches, Mismatches) = facts

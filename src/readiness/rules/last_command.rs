@@ -94,7 +94,7 @@ pub(crate) fn kind_of_move(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> Command
         .filter(|switch| switch.topics.contains(topic))
         .map(|switch| switch.step)
     {
-        Some(SwitchStep::Stop | SwitchStep::Writable) => CommandKind::Switch,
+        Some(SwitchStep::Stop | SwitchStep::Writable | SwitchStep::Restore) => CommandKind::Switch,
         // The state record of a completed switch remains even if the topic is later mirrored again
         // and then failed over. So it does not prove that the last command was a switch.
         Some(SwitchStep::Done) => CommandKind::Unknown,

@@ -10,6 +10,7 @@ use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_inventory::ClusterFacts;
 
@@ -17,7 +18,7 @@ use super::actions::action_findings;
 use super::broker_limits::broker_limits_finding;
 use super::clusters::{changed_prefix, cluster_findings, other_source};
 use super::comparison::{compare_clusters, log_differences};
-use super::config_mismatches::config_mismatch_findings;
+use super::config_mismatches::{config_mismatch_findings, pending_restore};
 use super::conflict::conflict_finding;
 use super::differences::difference_findings;
 use super::durability::durability_findings;
@@ -119,6 +120,7 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
     let mut findings = cluster_findings(facts, &verdict);
     findings.extend(pair_findings(facts));
     findings.extend(running_switch(facts));
+    findings.extend(pending_restore(facts));
 
     let mut unchecked = Unchecked::default();
     findings.extend(process_findings(facts, &mut unchecked));
@@ -219,8 +221,16 @@ fn fences_source(facts: &MirrorFacts<'_>) -> Option<bool> {
 }
 
 fn running_switch(facts: &MirrorFacts<'_>) -> Option<Finding> {
-    let text = facts.states.switch(facts.mirror)?.words()?;
-    let remedy = await_move(facts);
+    let switch = facts.states.switch(facts.mirror)?;
+    let text = switch.words()?;
+    let remedy = if switch.step == SwitchStep::Restore {
+        format!(
+            "its topics are writable, so start their clients on {}",
+            facts.destination.name()
+        )
+    } else {
+        await_move(facts)
+    };
     Some(Finding::new(Wait, Code::SwitchRuns, text, remedy))
 }
 

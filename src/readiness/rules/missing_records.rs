@@ -17,11 +17,13 @@ use crate::facts::mirror::MirrorFacts;
 use crate::verdict::{Finding, Severity};
 
 pub(crate) fn running_stop(facts: &MirrorFacts<'_>) -> Option<Finding> {
-    let topics: Vec<_> = facts
-        .states
-        .running_stops(facts.mirror)
-        .into_keys()
-        .collect();
+    let mut stops = facts.states.running_stops(facts.mirror);
+    // A topic that is already writable has a finding of its own.
+    for topic in facts.states.awaiting_restore(facts.mirror) {
+        stops.remove(&topic);
+    }
+
+    let topics: Vec<_> = stops.into_keys().collect();
     let text = format!(
         "the {} of {} is still in progress, so it is not yet known which records will be left \
          on {}",

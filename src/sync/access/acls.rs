@@ -106,6 +106,10 @@ struct AclCopy {
 }
 
 impl ReportedJob for AclCopy {
+    fn has_postponed_changes(&self) -> bool {
+        !self.unwanted.is_empty()
+    }
+
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
         if !self.is_due() {
             debug!(mirror = %self.context.mirror, "nothing is mirrored, ACLs stay as they are");

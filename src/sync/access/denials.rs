@@ -17,7 +17,7 @@ use truemirror_domain::topics::read_only::rule;
 use truemirror_domain::topics::write_fence::ClusterAcls;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::admin::acls::{
-    ACLS_AT_ONCE, create_acls, delete_matching_acls, describe_acls, describe_acls_of_kind,
+    create_acls, delete_matching_acls, describe_acls, describe_acls_of_kind,
 };
 use truemirror_kafka::admin::permissions::{ALTER, WRITE, allowed, lacks};
 use truemirror_kafka::admin::{AdminError, Refusal, describe_cluster};
@@ -25,6 +25,10 @@ use truemirror_kafka::cluster::{Cluster, Lane};
 
 use crate::access::acl_error::{AclError, acl_error, remedy};
 use crate::access::super_user::wait_for_rules;
+
+/// The denials in one request. Clients lose access from the first request of a fence on, so there
+/// should be few. A controller accepts 10,000, but ZooKeeper needs milliseconds for each.
+const CREATED_AT_ONCE: usize = 2_500;
 
 /// What a broker shows when it has applied a change of ACLs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -125,7 +129,7 @@ impl Denials<'_> {
     ) -> Result<Vec<(AclRule, Refusal)>, AclError> {
         let connection = self.cluster.any(Lane::Control).await?;
         let mut rejected = Vec::new();
-        for chunk in rules.chunks(ACLS_AT_ONCE) {
+        for chunk in rules.chunks(CREATED_AT_ONCE) {
             let responses = create_acls(&connection, chunk, self.timeout).await;
             let responses = responses.map_err(|error| self.error(&error))?;
             for (rule, response) in chunk.iter().zip(responses) {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt, stream};
 use truemirror_config::NamePatterns;
 use truemirror_coordinator::{Handle, Unavailable};
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
@@ -16,8 +17,8 @@ use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::topics::restoration::{DestinationConfigs, Rejections, Restoration};
 use truemirror_domain::topics::tiering::Tiering;
 use truemirror_kafka::admin::{
-    AdminError, AlterMode, Configs, Refusal, describe_some_configs, effective, send_topic_configs,
-    with_defaults_of,
+    AdminError, AlterMode, Configs, Refusal, default_values, describe_some_configs, effective,
+    send_topic_configs, with_defaults_of,
 };
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::network::backoff::Backoff;
@@ -36,10 +37,13 @@ const PROPAGATION_TIME: Duration = Duration::from_secs(5);
 /// more time for each topic.
 const PROPAGATION_TIME_PER_TOPIC: Duration = Duration::from_millis(20);
 
+/// The DescribeConfigs requests in flight, so that each does not cost a round trip.
+const DESCRIBED_AT_ONCE: usize = 10;
+
 /// How many topics are sampled to see whether a broker has caught up with all changes.
 const WATCHED_TOPICS: usize = 10;
 
-/// Applications cannot use a topic until its configs are restored, so the first pauses are short.
+/// Applications may be waiting for a topic, so the first pauses are short.
 const READ_BACK_PAUSES: Backoff = Backoff {
     first: Duration::from_millis(10),
     cap: Duration::from_millis(200),
@@ -314,7 +318,7 @@ impl FinalChanges {
 
     /// Reads these `keys`, and the configs of retention and tiering. Leaves out topics with an
     /// error.
-    pub(crate) async fn describe(
+    pub async fn describe(
         &self,
         topics: &[Arc<str>],
         keys: &BTreeSet<Arc<str>>,
@@ -323,12 +327,21 @@ impl FinalChanges {
         all_keys.extend(keys.iter().map(|key| &**key));
         let all_keys = Vec::from_iter(all_keys);
 
-        let mut described = BTreeMap::new();
+        let mut requests = Vec::new();
         for names in topics.chunks(TOPICS_AT_ONCE) {
-            let results =
-                describe_some_configs(&self.connection, names, &all_keys, self.timeout).await?;
+            requests.push(describe_some_configs(
+                &self.connection,
+                names,
+                &all_keys,
+                self.timeout,
+            ));
+        }
+
+        let mut described = BTreeMap::new();
+        let mut responses = stream::iter(requests).buffered(DESCRIBED_AT_ONCE);
+        while let Some(results) = responses.next().await {
             described.extend(
-                results
+                results?
                     .into_iter()
                     .filter_map(|(topic, configs)| Some((topic, configs.ok()?))),
             );
@@ -383,10 +396,7 @@ pub fn destination_configs(configs: Configs, of_state_topic: &Configs) -> Destin
         has_retention_synonym: configs
             .get(RETENTION_MS)
             .is_some_and(|entry| entry.default.is_some()),
-        defaults: with_defaults_of(of_state_topic, configs)
-            .into_iter()
-            .filter_map(|(key, entry)| Some((key, entry.default?)))
-            .collect(),
+        defaults: default_values(&with_defaults_of(of_state_topic, configs)),
     }
 }
 

@@ -1,4 +1,4 @@
-//! When mirroring of a topic stops, as in a switch or failover, its consumer offsets are synced one
+//! When a failover stops the mirroring of a topic, its consumer offsets are synced one
 //! final time before it becomes writable: the *last round*. This file has the channel through which
 //! that round is requested from the offset sync loop, and its timeouts. Requests that arrive
 //! together share one round, which `stop_round` runs.
@@ -26,7 +26,7 @@ pub(super) const WHOLE_ROUND: Duration = RECORDS
     .saturating_add(REPAIR_LIMIT);
 
 /// The maximum number of topics in one round.
-const MAX_TOPICS_PER_ROUND: usize = 4_096;
+const MAX_TOPICS_PER_ROUND: usize = 65_536;
 
 /// How long a round waits for the request of one more topic.
 const GATHER: Duration = Duration::from_millis(5);

@@ -37,7 +37,10 @@ mod source_wait;
 mod stats;
 mod stop_round;
 mod switch_rounds;
+mod switch_starts;
 mod waiting;
+
+use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -48,7 +51,7 @@ pub use self::last_round::LastRound;
 use self::last_round::{LastRoundRequest, gather_requests};
 use self::round::OffsetCopy;
 use self::scope::Scope;
-pub use self::switch_rounds::{SwitchRoundRequest, SwitchRounds};
+pub use self::switch_rounds::{SwitchRound, SwitchRoundRequest, SwitchRounds};
 use crate::jobs::context::MirrorContext;
 
 /// Syncs the selected groups until the mirror stops. If `settings` turn the sync off, it only
@@ -65,6 +68,7 @@ pub async fn run(
     mut switch_rounds: mpsc::Receiver<SwitchRoundRequest>,
 ) {
     let stop = context.stop.clone();
+    let (states, mirror) = (context.states.clone(), Arc::clone(&context.mirror));
     let interval = settings.interval;
     let mut job = OffsetCopy::new(context, upstream, settings);
 
@@ -75,6 +79,7 @@ pub async fn run(
     loop {
         let round = async {
             let scope = job.wait(next_round_at).await;
+            states.model().give_way_to_move(&mirror).await;
             job.round(&scope).await;
             scope
         };

@@ -53,6 +53,21 @@ pub(super) fn by_topic(offsets: &Offsets) -> BTreeMap<Arc<str>, TopicOffsets> {
     topics
 }
 
+/// True if any group has a higher offset on the destination than on the source.
+pub(super) fn has_higher_offset(
+    at_source: &OffsetsByGroup,
+    at_destination: &BTreeMap<Arc<str>, DestinationGroup>,
+) -> bool {
+    at_destination.iter().any(|(group, own)| {
+        let mut offsets = at_source.get(group).into_iter().flatten();
+        offsets.any(|(name, source)| {
+            own.offsets
+                .get(name)
+                .is_some_and(|own| own.offset > source.offset)
+        })
+    })
+}
+
 /// What truemirror has committed for one group in one topic.
 #[derive(Debug)]
 struct Tracked {

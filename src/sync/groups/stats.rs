@@ -36,6 +36,9 @@ pub(super) struct RoundStats {
     /// True if the round skips an offset, for example because its partition is PAUSED, or its group
     /// has members on the destination.
     pub(super) has_unsynced_offsets: bool,
+    /// In the round of a switch: true if a group's offset or a log start offset is higher on the
+    /// destination.
+    pub(super) may_skip: bool,
     pub(super) failed: u64,
     /// The groups for which a group or topic permission is missing.
     pub(super) denied: BTreeSet<Arc<str>>,

@@ -9,14 +9,23 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::jobs::RoundError;
 
+/// What a round without errors has found.
+#[derive(Debug)]
+pub struct SwitchRound {
+    /// Why an offset waits for a later round.
+    pub deferred: Option<String>,
+    /// False if the round's reads prove that no group would skip a record on the destination.
+    pub may_skip: bool,
+}
+
 /// The topics of a switch, and the sender of the result.
 #[derive(Debug)]
 pub struct SwitchRoundRequest {
     pub(super) topics: BTreeSet<Arc<str>>,
-    pub(super) done: oneshot::Sender<Result<(), RoundError>>,
+    pub(super) done: oneshot::Sender<Result<SwitchRound, RoundError>>,
 }
 
-/// Requests runs of the offset sync that succeed only if every offset was synced.
+/// Requests immediate rounds of the offset sync.
 #[derive(Clone, Debug)]
 pub struct SwitchRounds(mpsc::Sender<SwitchRoundRequest>);
 
@@ -28,7 +37,7 @@ impl SwitchRounds {
 
     /// Syncs the consumer offsets of these topics, and returns the result. It has no timeout, so
     /// the caller must set one.
-    pub async fn copy(&self, topics: BTreeSet<Arc<str>>) -> Result<(), RoundError> {
+    pub async fn copy(&self, topics: BTreeSet<Arc<str>>) -> Result<SwitchRound, RoundError> {
         let (done, result) = oneshot::channel();
         // If the loop has ended, `done` is dropped.
         self.0.send(SwitchRoundRequest { topics, done }).await.ok();

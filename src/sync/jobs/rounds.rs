@@ -7,7 +7,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use truemirror_domain::status::JobName;
 
 use super::Jobs;
@@ -28,6 +28,11 @@ pub(crate) struct Schedule {
 pub(crate) trait ReportedJob: Send {
     /// Runs one round. Returns `None` if there was nothing to do, or if the work was not due yet.
     fn round(&mut self) -> impl Future<Output = Option<Result<(), RoundError>>> + Send;
+
+    /// True if the last round has left changes to the next one, which a final round must not do.
+    fn has_postponed_changes(&self) -> bool {
+        false
+    }
 
     /// Runs instead of a round while another process coordinates the mirror.
     fn rest(&mut self) -> impl Future<Output = ()> + Send {
@@ -64,22 +69,17 @@ pub(crate) async fn run_rounds(
 pub(super) type Reply = oneshot::Sender<Result<(), RoundError>>;
 
 impl Jobs {
-    /// Runs the jobs for ACLs, quotas and group configs one final time, so that they copy the
-    /// latest changes. Returns the jobs that have failed.
+    /// The jobs that sync changes other than records, topic configs and offsets.
+    #[doc(hidden)]
+    pub const OF_SETTINGS: [JobName; 3] = [JobName::Acls, JobName::Quotas, JobName::GroupConfigs];
+
+    /// Runs these jobs one final time, so that they copy the latest changes. Returns the jobs that
+    /// have failed.
     #[truemirror_host::boxed]
     #[doc(hidden)]
-    pub async fn last_rounds(&self) -> BTreeMap<JobName, RoundError> {
-        // The ACL job runs twice, because it removes an ACL only in the second round that finds it
-        // obsolete.
-        let jobs = [
-            JobName::Acls,
-            JobName::Quotas,
-            JobName::GroupConfigs,
-            JobName::Acls,
-        ];
-
+    pub async fn last_rounds(&self, jobs: &[JobName]) -> BTreeMap<JobName, RoundError> {
         let mut failed = BTreeMap::new();
-        for job in jobs {
+        for &job in jobs {
             let sender = self
                 .requests
                 .lock()
@@ -138,10 +138,25 @@ impl<R: ReportedJob> Periodic for Runner<'_, R> {
     async fn round(&mut self) -> Pause {
         self.run_once().await.ok();
 
-        while let Ok(Some(reply)) = timeout(self.schedule.interval, self.requests.recv()).await {
+        let MirrorContext { mirror, states, .. } = self.context;
+        let interval = self.schedule.interval;
+        loop {
+            let is_due = async {
+                sleep(interval).await;
+                states.model().give_way_to_move(mirror).await;
+            };
+            let reply = tokio::select! {
+                biased;
+                Some(reply) = self.requests.recv() => reply,
+                () = is_due => return Pause::For(Duration::ZERO),
+            };
+
+            let mut outcome = self.run_once().await;
+            if self.work.has_postponed_changes() {
+                outcome = outcome.and(self.run_once().await);
+            }
             // The caller may have given up.
-            reply.send(self.run_once().await).ok();
+            reply.send(outcome).ok();
         }
-        Pause::For(Duration::ZERO)
     }
 }

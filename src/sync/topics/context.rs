@@ -257,6 +257,14 @@ impl Context {
         ensure_written(is_written)
     }
 
+    pub(super) async fn write_records(
+        &self,
+        records: BTreeMap<Arc<str>, TopicValue>,
+    ) -> Result<(), StepError> {
+        let writing = self.states.remember_all_within_turn(&self.mirror, records);
+        ensure_written(writing.await?)
+    }
+
     /// Like [`Self::write_record`], for a topic that is about to get its config overrides.
     pub(super) async fn write_record_with_retention(
         &self,

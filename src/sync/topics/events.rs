@@ -27,6 +27,8 @@ pub(super) enum Event {
         absent: BTreeSet<Arc<str>>,
     },
     StepEnded(Arc<str>, StepResult),
+    /// A step for a set of stopped topics has ended.
+    SetEnded(StopPhase, Vec<(Arc<str>, Result<(), StepError>)>),
     /// The topic's config overrides were applied a moment ago. Enough time has passed for the state
     /// topic to show whether another mirror wants the same topic.
     Claimed(Arc<str>, Hold),
@@ -86,7 +88,6 @@ impl Event {
         match self {
             Self::StepEnded(_, StepResult::Prepared { result, .. }) => result.is_ok(),
             Self::StepEnded(_, StepResult::Held(result)) => result.is_ok(),
-            Self::StepEnded(_, StepResult::Restored(result)) => result.is_ok(),
             Self::Claimed(..) => true,
             _ => false,
         }
@@ -114,12 +115,18 @@ pub(super) enum TopicWork {
     /// Applies the config overrides under which the destination accepts the source's records
     /// unchanged.
     Hold,
-    /// Restores the configs of a topic whose mirroring has stopped, and makes it writable for
-    /// clients.
-    Restore,
+    /// Gives a topic whose mirroring has stopped back to its clients.
+    GiveBack(StopPhase),
     /// Repairs a destination topic that has diverged from its source, by recreating or truncating
     /// it.
     Recreate,
+}
+
+/// The two steps that follow when all partitions of a topic are STOPPED.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StopPhase {
+    MakeWritable,
+    Restore,
 }
 
 /// The result of each kind of [`TopicWork`].

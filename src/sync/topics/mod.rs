@@ -5,7 +5,8 @@
 //!
 //! A *round* fetches the topic metadata of both clusters, and a *check* reads truemirror's state
 //! topic. This file routes both to components that own their state and return effects. Work that
-//! needs requests runs as a *step* for one topic: `create`, `hold`, `restore` or `recreate`. After
+//! needs requests runs as a *step* for one topic: `create`, `hold` or `recreate`. The steps
+//! `writable` and `restore` run for a set of stopped topics. After
 //! an error, the next round comes sooner.
 //!
 //! To *stop* a topic means to end its mirroring and make it writable on the destination, in a
@@ -59,6 +60,7 @@ mod unmirrored;
 pub mod waiting_consumers;
 mod waiting_repairs;
 mod wipes;
+mod writable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,7 +93,7 @@ use self::additions::Additions;
 use self::context::Context;
 use self::describe::count;
 use self::endings::Endings;
-use self::events::{Effect, Effects, Event, Listing, StepResult, TopicWork};
+use self::events::{Effect, Effects, Event, Listing, StepResult};
 use self::failed_over::FailedOver;
 use self::finished_names::FinishedNames;
 use self::kept_copies::KeptCopies;
@@ -420,15 +422,21 @@ impl TopicReconciler {
             self.running.push(step);
         }
 
-        let restores = self.steps.pop_restores();
-        for name in &restores {
-            if let Some(topic) = self.topics.get_mut(name) {
-                let event = TopicEvent::StepStarted(&TopicWork::Restore);
-                topic.on(event, context, &mut self.effects);
-            }
+        while let Some((phase, names)) = self.steps.pop_stopped() {
+            let hold_of = |name: &Arc<str>| match self.topics.get(name)?.entry().gate {
+                TopicGate::Held(hold) => Some(hold),
+                TopicGate::Unheld | TopicGate::Failed { .. } => None,
+            };
+            let topics = names.into_iter().map(|name| {
+                let hold = hold_of(&name);
+                (name, hold)
+            });
+            let step = steps::start_set(Arc::clone(context), phase, topics.collect());
+            self.running.push(step);
         }
-        self.running
-            .extend(steps::start_restores(context, restores));
+        if self.steps.is_gathering() && self.schedule.next_check().is_none() {
+            self.schedule.check_after(CHECK_PAUSE);
+        }
     }
 
     fn on_hold_request(&mut self, name: &Arc<str>) {
@@ -472,6 +480,17 @@ impl TopicReconciler {
         match event {
             Event::Listed { listings, absent } => self.on_listings(&listings, &absent)?,
             Event::StepEnded(name, result) => self.on_step_ended(&name, result),
+            Event::SetEnded(phase, results) => {
+                self.steps.set_ended(phase);
+                // The read model may have shown the new records while their topics were busy. After
+                // a failure, the next check repeats the step, so it must not come that soon.
+                if results.iter().all(|(_, result)| result.is_ok()) {
+                    self.schedule.check_after(CHECK_PAUSE);
+                }
+                for (name, result) in results {
+                    self.on_step_ended(&name, StepResult::Restored(result));
+                }
+            }
             Event::Claimed(name, hold) => {
                 if let Some(topic) = self.topics.get_mut(&name) {
                     let event = TopicEvent::ClaimPauseEnded(hold);
@@ -930,6 +949,9 @@ impl TopicReconciler {
         if context.coordinates() {
             self.topics
                 .queue_due(context, is_halted, self.is_known, &mut self.effects);
+
+            let stopping = context.states.model().becoming_writable(&context.mirror);
+            self.steps.expect_stopped(stopping.len());
         }
     }
 

@@ -1,131 +1,106 @@
-//! The last step of a switch or failover. The topic is *stopped* by then, which means that it is no
-//! longer mirrored, and this file hands it over to clients: it syncs the final consumer offsets,
-//! restores the configs that were overridden during mirroring, and removes the ACLs that deny
-//! access. The caller decides when a topic is stopped.
+//! The last step of a switch or failover: restores the configs that were overridden during
+//! mirroring. It runs while clients already write, apart from the configs that `writable` needs
+//! first. Each topic is restored only once, so later config changes are not undone.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::join_all;
 use tokio::time::sleep;
 use tracing::{info, warn};
-use truemirror_domain::shard::EpochChange;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::fence::FenceKind;
-use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::effective;
 use truemirror_kafka::cluster::{Lane, Topics};
 
 use super::context::Context;
 use super::describe::at_destination;
-use super::role_changes::await_log_starts;
-use super::size_limit::raise_retention_bytes;
 use super::step_error::{StepError, refused_configs};
 use super::time_limit::suspend_retention_ms;
+use super::writable::StoppedTopics;
 use crate::configs::final_changes::{FinalChanges, Mismatches, Restorations};
 use crate::jobs::polls::PAUSES;
 use crate::jobs::source_topics::is_same;
 
-/// Restores a stopped topic: sets its final configs, lets clients write to it, and records that
-/// this is done. This happens only once, so later config changes are not undone.
-pub(super) async fn restore(context: &Context, topic: &Arc<str>) -> Result<(), StepError> {
-    // Read the current state record. The cached one may not show yet that the topic was restored.
-    let stored = context.read_record(topic).await?;
-    let Some(mut record) = stored.filter(TopicValue::is_to_be_given_back) else {
-        return Ok(());
-    };
+pub(super) type Records = BTreeMap<Arc<str>, TopicValue>;
 
-    if record.leader_epochs.are_awaited() {
-        // The leader epochs must be raised first (`--raise-epochs`). Record that all records are
-        // copied, so that `failover::epochs` can start. When it has recorded its result, the topic
-        // is queued for this step again.
-        let copied = vec![(Arc::clone(topic), EpochChange::Copied)];
-        return Ok(context
-            .states
-            .change_epochs(&context.mirror, copied)
-            .await?);
+/// The topics of a step that still have their overrides, each with the cause.
+pub(super) type Failures = BTreeMap<Arc<str>, StepError>;
+
+/// Restores the configs of topics that are writable already.
+#[truemirror_host::boxed]
+pub(super) async fn restore(
+    context: &Context,
+    topics: &StoppedTopics,
+) -> Result<Failures, StepError> {
+    context
+        .states
+        .model()
+        .give_way_to_move(&context.mirror)
+        .await;
+
+    let mut records = read_records(context, topics, TopicValue::awaits_restore).await?;
+    if records.is_empty() {
+        return Ok(Failures::new());
+    }
+    forget_deleted(context, &mut records).await?;
+
+    let overridden = records
+        .iter()
+        .filter(|(_, record)| !record.restored_configs.is_empty());
+    let overridden = overridden.map(|(topic, _)| Arc::clone(topic)).collect();
+    let mut plans = plan_changes(context, overridden).await?;
+    for plan in plans.values_mut() {
+        plan.keep_values_of_owner();
     }
 
-    if !is_still_there(context, topic, record.destination_topic_id).await? {
-        info!(
-            mirror = %context.mirror, %topic,
-            "the destination topic was deleted: truemirror does not restore its configs"
-        );
-        record.restored_configs.clear();
-        record.last_round_made = true;
-    }
-    Box::pin(hand_to_clients(context, vec![(Arc::clone(topic), record)])).await
+    let failures = apply_plans(context, &plans, &mut records).await;
+    context.write_records(records).await?;
+    Ok(failures)
 }
 
-/// Restores many stopped topics with shared requests. Skips a topic that is a special case:
-/// [`restore`] runs for each topic afterwards, and also reports errors.
-pub(super) async fn restore_together(
+/// Reads the current state records of those `topics` that are due. The read model may not show yet
+/// that a step was done.
+pub(super) async fn read_records(
     context: &Context,
-    topics: &[Arc<str>],
-) -> Result<(), StepError> {
-    let records = join_all(topics.iter().map(|topic| context.read_record(topic))).await;
-    let listed = context.destination.refresh(Topics::Named(topics.to_vec()));
-    let listed = listed.await?;
+    topics: &StoppedTopics,
+    is_due: impl Fn(&TopicValue) -> bool,
+) -> Result<Records, StepError> {
+    let (_, mut records) = context.states.records_here(&context.mirror).await?;
+    records.retain(|topic, record| topics.contains_key(topic) && is_due(record));
+    Ok(records)
+}
 
-    let mut due: Vec<(Arc<str>, TopicValue)> = Vec::new();
-    for (topic, record) in topics.iter().zip(records) {
-        if let Some(record) = record?.filter(TopicValue::is_to_be_given_back)
-            && !record.leader_epochs.are_awaited()
-            && let Some(copy) = listed.topics.get(topic)
-            && is_same(record.destination_topic_id, copy)
-        {
-            due.push((Arc::clone(topic), record));
+/// Leaves nothing to restore in the records of the topics that the destination no longer has, or
+/// has with a different ID.
+pub(super) async fn forget_deleted(
+    context: &Context,
+    records: &mut Records,
+) -> Result<(), StepError> {
+    let names = Topics::Named(records.keys().cloned().collect());
+    let listed = context.destination.refresh(names).await?;
+    let is_missing = |(topic, record): &(&Arc<str>, &mut TopicValue)| {
+        let copy = listed.topics.get(*topic);
+        !copy.is_some_and(|copy| is_same(record.destination_topic_id, copy))
+    };
+    let missing: Vec<_> = records.iter_mut().filter(is_missing).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+
+    // A lagging broker may lack a topic for a moment, so each is checked a second time.
+    sleep(PAUSES.cap).await;
+    for (topic, record) in missing {
+        let copy = at_destination(context, topic).await?;
+        if !copy.is_some_and(|copy| is_same(record.destination_topic_id, &copy)) {
+            info!(
+                mirror = %context.mirror, %topic,
+                "the destination topic was deleted: truemirror does not restore its configs"
+            );
+            record.restored_configs.clear();
+            record.last_round_made = true;
         }
     }
-    if due.is_empty() {
-        return Ok(());
-    }
-    Box::pin(hand_to_clients(context, due)).await
-}
-
-/// Hands the `due` topics over to clients. Fails if a topic still has its config overrides
-/// afterwards.
-async fn hand_to_clients(
-    context: &Context,
-    mut due: Vec<(Arc<str>, TopicValue)>,
-) -> Result<(), StepError> {
-    let requests = final_changes(context).await?;
-    let first_attempts = due.iter().filter(|(_, record)| !record.last_round_made);
-    let activated = first_attempts.map(|(topic, _)| Arc::clone(topic)).collect();
-    let (plans, (), ()) = tokio::join!(
-        plan_changes(context, &requests, &due),
-        sync_last_offsets(context, &due),
-        await_log_starts(context, activated)
-    );
-    let plans = plans?;
-
-    let mut restored = BTreeSet::new();
-    let outcome = restore_configs(context, &requests, &plans, &mut restored).await;
-
-    // Remove the ACLs that deny Read first. A topic counts as ready for clients as soon as its
-    // state record shows neither config overrides nor an ACL that denies Write.
-    let topics: Vec<_> = due.iter().map(|(topic, _)| Arc::clone(topic)).collect();
-    context.fences.lift(FenceKind::Read, &topics).await?;
-
-    let mut writes = Vec::new();
-    for (topic, record) in &mut due {
-        record.last_round_made = true;
-        record.restored_configs = match plans.get(topic) {
-            Some(plan) if !restored.contains(topic) => plan.changes(),
-            _ => Vec::new(),
-        };
-        writes.push(context.write_record(topic, record.clone()));
-    }
-    for written in join_all(writes).await {
-        written?;
-    }
-
-    // The ACLs that deny Write are removed even if the configs could not be restored. That error
-    // must not keep clients from writing.
-    context.fences.lift(FenceKind::Write, &topics).await?;
-    context.fences.lift(FenceKind::ReadOnly, &topics).await?;
-    outcome
+    Ok(())
 }
 
 async fn final_changes(context: &Context) -> Result<FinalChanges, StepError> {
@@ -135,89 +110,68 @@ async fn final_changes(context: &Context) -> Result<FinalChanges, StepError> {
     })
 }
 
-async fn sync_last_offsets(context: &Context, due: &[(Arc<str>, TopicValue)]) {
-    let Some(groups) = &context.last_round else {
-        return;
-    };
-    let unsynced = due.iter().filter(|(_, record)| !record.last_round_made);
-    let rounds: Vec<_> = unsynced.map(|(topic, _)| groups.of(topic)).collect();
-
-    // The task must not yield between the requests, so that a single final sync of the consumer
-    // offsets serves all topics.
-    tokio::task::unconstrained(join_all(rounds)).await;
-}
-
-async fn plan_changes(
+pub(super) async fn plan_changes(
     context: &Context,
-    requests: &FinalChanges,
-    due: &[(Arc<str>, TopicValue)],
+    topics: Vec<Arc<str>>,
 ) -> Result<Restorations, StepError> {
-    let topics_with = |fits: fn(&TopicValue) -> bool| -> Vec<Arc<str>> {
-        let fitting = due.iter().filter(|(_, record)| fits(record));
-        fitting.map(|(topic, _)| Arc::clone(topic)).collect()
-    };
-
-    let overridden = topics_with(|record| !record.restored_configs.is_empty());
     let exclude = &context.settings.config_exclude;
+    let requests = final_changes(context).await?;
     let mut plans = requests
-        .plan(&context.states, &context.mirror, overridden, exclude)
+        .plan(&context.states, &context.mirror, topics, exclude)
         .await?;
 
-    // Only the first attempt may raise `retention.bytes`. After that, the state record already has
-    // the raised value, which must not be raised again.
-    let unmeasured = topics_with(|record| !record.last_round_made);
-    Box::pin(raise_retention_bytes(context, unmeasured, &mut plans)).await?;
     Box::pin(suspend_retention_ms(context, &mut plans)).await?;
     Ok(plans)
 }
 
-/// False if the destination has no topic of this name, or one with a different ID. Checks twice: a
-/// lagging broker may say so for a moment.
-async fn is_still_there(
+/// Changes the configs, and leaves nothing to restore in the record of each topic that needs no
+/// further attempt.
+pub(super) async fn apply_plans(
     context: &Context,
-    topic: &Arc<str>,
-    topic_id: TopicId,
-) -> Result<bool, StepError> {
-    let is_there = async || {
-        let copy = at_destination(context, topic).await?;
-        Ok(copy.is_some_and(|copy| is_same(topic_id, &copy)))
-    };
-    if is_there().await? {
-        return Ok(true);
+    plans: &Restorations,
+    records: &mut Records,
+) -> Failures {
+    let failures = change_configs(context, plans)
+        .await
+        .unwrap_or_else(|error| {
+            let topics = plans.keys();
+            topics
+                .map(|topic| (Arc::clone(topic), error.clone()))
+                .collect()
+        });
+
+    for (topic, record) in records {
+        if plans.contains_key(topic) && !failures.contains_key(topic) {
+            record.restored_configs.clear();
+        }
     }
-    sleep(PAUSES.cap).await;
-    is_there().await
+    failures
 }
 
-/// Changes the configs, and adds each topic that needs no further attempt to `restored`. A value
-/// that the destination rejects is only recorded as a mismatch, because it must not hold up a
-/// failover.
-async fn restore_configs(
-    context: &Context,
-    requests: &FinalChanges,
-    plans: &Restorations,
-    restored: &mut BTreeSet<Arc<str>>,
-) -> Result<(), StepError> {
+/// A value that the destination rejects is only recorded as a mismatch, because it must not hold up
+/// a failover.
+async fn change_configs(context: &Context, plans: &Restorations) -> Result<Failures, StepError> {
+    let requests = final_changes(context).await?;
     let outcomes = requests.apply(plans).await?;
     let mismatches = requests.confirm(plans, &outcomes).await?;
 
     // Record the mismatches before the stop completes. The reverse mirror can start as soon as it
     // has, and must find them.
     note_mismatches(context, &mismatches).await?;
-    restored.extend(mismatches.into_keys());
 
-    let failed = outcomes
+    let unconfirmed = outcomes
         .into_iter()
-        .find(|(topic, _)| !restored.contains(topic));
-    match failed {
-        None => Ok(()),
-        Some((topic, Err(error))) => {
-            Err(refused_configs(error, &context.destination.tools(), &topic))
-        }
-        Some((_, Ok(_))) => Err(StepError::Waiting(
-            "the destination does not report the restored configs".into(),
-        )),
-    }
+        .filter(|(topic, _)| !mismatches.contains_key(topic));
+    let failures = unconfirmed.map(|(topic, outcome)| {
+        let error = match outcome {
+            Err(error) => refused_configs(error, &context.destination.tools(), &topic),
+            Ok(_) => {
+                StepError::Waiting("the destination does not report the restored configs".into())
+            }
+        };
+        (topic, error)
+    });
+    Ok(failures.collect())
 }
 
 async fn note_mismatches(context: &Context, by_topic: &Mismatches) -> Result<(), StepError> {

@@ -4,11 +4,12 @@
 //! creations do not delay the others. `topic` decides which step a topic needs.
 
 use std::collections::VecDeque;
+use std::mem::take;
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{TopicAction, TopicEntry, TopicGate};
@@ -16,10 +17,11 @@ use truemirror_domain::types::TopicId;
 
 use super::context::Context;
 use super::create::prepare;
-use super::events::{Event, StepResult, TopicWork};
+use super::events::{Event, StepResult, StopPhase, TopicWork};
 use super::hold::hold_or_wait;
 use super::recreate::recreate;
-use super::restore::{restore, restore_together};
+use super::restore::restore;
+use super::writable::{StoppedTopics, make_writable};
 
 /// How many holds run at the same time. The steps without a queue of their own have a separate
 /// limit of the same size. Concurrent steps combine their requests.
@@ -33,10 +35,13 @@ const MUTATED_AT_ONCE: usize = 200;
 /// run.
 const RECREATED_AT_ONCE: usize = 8;
 
-/// How many stopped topics are restored as one set, with combined requests. Sets are large, because
-/// each one syncs the consumer offsets a last time, which reads all groups. The upper bound is the
-/// write queue of a state topic partition, which must have room for one entry for each topic.
-const RESTORED_TOGETHER: usize = 2_500;
+/// How long stopped topics wait for the other topics of their stop. One set costs far less than two:
+/// each reads all groups in a failover, and a part of the fence needs a filter for each of its ACLs.
+const GATHER_TIME: Duration = Duration::from_secs(1);
+
+/// How many sets are made writable at the same time. A set can wait for the source, which must not
+/// hold up all later ones.
+const SETS_AT_ONCE: usize = 4;
 
 /// Steps that start in sets, whenever half of the slots are free. The steps of a set then share
 /// every request. If each step started as soon as a slot was free, they would drift apart, and most
@@ -77,16 +82,24 @@ pub(super) struct StepQueue {
     /// Mirroring starts as soon as a topic has its config overrides, so this step does not wait
     /// until all other topics are created.
     holds: StepBatches<AT_ONCE>,
-    /// The topics whose configs are to be restored. Clients wait for these steps, so they have a
-    /// queue of their own.
-    restores: VecDeque<Arc<str>>,
-    restoring: usize,
+    /// The stopped topics that wait to be made writable, and since when the first of them has.
+    stopped: Vec<Arc<str>>,
+    stopped_since: Option<Instant>,
+    /// How many topics of the mirror are not writable yet, although their stop has begun.
+    expected: usize,
+    writable_sets: usize,
+    restores: Vec<Arc<str>>,
+    is_restoring: bool,
 }
 
 impl StepQueue {
     pub(super) fn push(&mut self, topic: Arc<str>, work: TopicWork) {
         match work {
-            TopicWork::Restore => self.restores.push_back(topic),
+            TopicWork::GiveBack(StopPhase::MakeWritable) => {
+                self.stopped.push(topic);
+                self.stopped_since.get_or_insert_with(Instant::now);
+            }
+            TopicWork::GiveBack(StopPhase::Restore) => self.restores.push(topic),
             TopicWork::Hold => self.holds.waiting.push_back((topic, work)),
             TopicWork::Prepare { ref step, .. } if is_mutation(step) => {
                 self.mutations.waiting.push_back((topic, work));
@@ -100,7 +113,7 @@ impl StepQueue {
         !self.waiting.is_empty() || !self.mutations.waiting.is_empty()
     }
 
-    /// The steps that may start now, other than restores.
+    /// The steps that may start now, other than those of stopped topics.
     pub(super) fn pop_steps(&mut self) -> Vec<(Arc<str>, TopicWork)> {
         let mut steps = self.holds.pop_set();
         steps.extend(self.mutations.pop_set());
@@ -115,19 +128,42 @@ impl StepQueue {
         steps
     }
 
-    /// The stopped topics whose restore may start now.
-    pub(super) fn pop_restores(&mut self) -> Vec<Arc<str>> {
-        if self.restoring > AT_ONCE {
-            return Vec::new();
+    pub(super) fn expect_stopped(&mut self, count: usize) {
+        self.expected = count;
+    }
+
+    pub(super) fn is_gathering(&self) -> bool {
+        self.stopped_since.is_some()
+    }
+
+    /// A set of stopped topics whose step may start now.
+    pub(super) fn pop_stopped(&mut self) -> Option<(StopPhase, Vec<Arc<str>>)> {
+        let is_gathered = self.stopped_since.is_some_and(|since| {
+            self.stopped.len() >= self.expected || since.elapsed() >= GATHER_TIME
+        });
+        if is_gathered && self.writable_sets < SETS_AT_ONCE {
+            self.writable_sets += 1;
+            self.stopped_since = None;
+            return Some((StopPhase::MakeWritable, take(&mut self.stopped)));
         }
-        let count = self.restores.len().min(RESTORED_TOGETHER);
-        self.restoring = self.restoring.saturating_add(count);
-        self.restores.drain(..count).collect()
+
+        if !self.restores.is_empty() && !self.is_restoring {
+            self.is_restoring = true;
+            return Some((StopPhase::Restore, take(&mut self.restores)));
+        }
+        None
+    }
+
+    pub(super) fn set_ended(&mut self, phase: StopPhase) {
+        match phase {
+            StopPhase::MakeWritable => self.writable_sets = self.writable_sets.saturating_sub(1),
+            StopPhase::Restore => self.is_restoring = false,
+        }
     }
 
     pub(super) fn ended(&mut self, result: &StepResult) {
         let count = match result {
-            StepResult::Restored(_) => &mut self.restoring,
+            StepResult::Restored(_) => return,
             StepResult::Held(_) => &mut self.holds.running,
             StepResult::Prepared {
                 is_mutation: true, ..
@@ -142,38 +178,27 @@ const fn is_mutation(step: &TopicAction) -> bool {
     matches!(step, TopicAction::Create | TopicAction::Grow { .. })
 }
 
-/// Returns one future for each topic to restore. Several topics are first restored together, with
-/// combined requests. Each topic's own step then does what is left, and reports the result.
-pub(super) fn start_restores(
-    context: &Arc<Context>,
-    topics: Vec<Arc<str>>,
-) -> Vec<BoxFuture<'static, Event>> {
-    let step = |topic| start(Arc::clone(context), topic, TopicWork::Restore, None);
-    if topics.len() < 2 {
-        return topics.into_iter().map(step).collect();
-    }
+/// Returns the future that runs a step for a set of stopped topics. After an error of the whole set,
+/// the next check queues all of its topics again, so that they still share their requests.
+pub(super) fn start_set(
+    context: Arc<Context>,
+    phase: StopPhase,
+    topics: StoppedTopics,
+) -> BoxFuture<'static, Event> {
+    Box::pin(async move {
+        let outcome = match phase {
+            StopPhase::MakeWritable => make_writable(&context, &topics).await,
+            StopPhase::Restore => restore(&context, &topics).await,
+        };
 
-    let together = {
-        let context = Arc::clone(context);
-        let topics = topics.clone();
-        async move { drop(restore_together(&context, &topics).await) }
-    };
-    let together = together.boxed().shared();
-
-    // If the combined attempt fails, each topic sends its own requests. Limit those, because a
-    // connection allows only so many at a time.
-    let permits = Arc::new(Semaphore::new(AT_ONCE));
-    let steps = topics.into_iter().map(step).map(|step| {
-        let together = together.clone();
-        let permits = Arc::clone(&permits);
-        async move {
-            together.await;
-            let _permit = permits.acquire().await;
-            step.await
-        }
-        .boxed()
-    });
-    steps.collect()
+        let results = topics.into_keys().map(|topic| {
+            let error = outcome
+                .as_ref()
+                .map_or_else(Some, |failures| failures.get(&topic));
+            (topic, error.cloned().map_or(Ok(()), Err))
+        });
+        Event::SetEnded(phase, results.collect())
+    })
 }
 
 /// The ids of the source topic and of the destination topic.
@@ -213,7 +238,9 @@ pub(super) fn start(
                 let result = hold_or_wait(&context, &topic, ids, known_partitions, is_wanted);
                 StepResult::Held(Box::pin(result).await)
             }
-            TopicWork::Restore => StepResult::Restored(restore(&context, &topic).await),
+            TopicWork::GiveBack(phase) => {
+                return start_set(context, phase, [(topic, None)].into()).await;
+            }
             TopicWork::Recreate => {
                 let result = recreate(&context, &topic, ids.source);
                 StepResult::Recreated(Box::pin(result).await)

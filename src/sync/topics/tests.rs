@@ -16,6 +16,7 @@ use truemirror_kafka::network::connect::{Address, BoxStream, Connect, ConnectErr
 use truemirror_metrics::Metrics;
 use truemirror_wire::error_code::ErrorCode;
 
+use super::events::TopicWork;
 use super::*;
 use crate::jobs::Jobs;
 use crate::topics::events::ListingError;

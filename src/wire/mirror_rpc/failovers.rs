@@ -37,6 +37,11 @@ wire_struct! {
         /// The process must not forward the request.
         is_forwarded: bool [0..],
     }
+    tagged {
+        /// A number that the command chooses, or 0. With `dry_run`, the request prepares the switch
+        /// under this number. Without, it confirms that preparation.
+        0 => preparation_id: i64 [0..],
+    }
 }
 
 wire_struct! {
@@ -44,6 +49,10 @@ wire_struct! {
         error_code: ErrorCode [0..],
         error_message: Option<Arc<str>> [0..],
         switch: SwitchResult [0..],
+    }
+    tagged {
+        /// The preparation is still running, or is no longer valid. No switch has begun.
+        0 => is_unprepared: bool [0..],
     }
 }
 
@@ -80,6 +89,10 @@ wire_struct! {
     pub struct DescribeStopsRequest {
         mirror_name: Arc<str> [0..],
     }
+    tagged {
+        /// Leave out the results. An older process ignores this.
+        0 => only_progress: bool [0..],
+    }
 }
 
 wire_struct! {
@@ -87,6 +100,12 @@ wire_struct! {
         error_code: ErrorCode [0..],
         error_message: Option<Arc<str>> [0..],
         topics: Vec<DescribedStop> [0..],
+    }
+    tagged {
+        /// The stopped topics that are not writable yet.
+        0 => becoming_writable: Vec<Arc<str>> [0..],
+        /// The writable topics whose configs are not restored yet.
+        1 => awaiting_restore: Vec<Arc<str>> [0..],
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::switch::fit_into_record;
 use truemirror_domain::state_topic::values::{
     Addition, Claim, CoordinatorValue, CopiedAclValue, DataLoss, Divergence, LastMirrorEpochsValue,
     MirrorValue, PartitionValue, StateValue, StoppedTopicValue, TopicValue, WriteFences,
@@ -232,13 +233,18 @@ fn topic_value(fields: TopicFields) -> Result<StateValue, StateRecordError> {
 }
 
 fn mirror_fields(value: &MirrorValue) -> MirrorFields {
+    let mut switch = SwitchFields::of(value.switch.as_deref());
+    if !fit_into_record(&switch.topics) {
+        switch.topics.clear();
+    }
+
     MirrorFields {
         source_cluster_id: Arc::clone(&value.source_cluster_id),
         fingerprint: value.fingerprint,
         state_epoch: value.state_epoch,
         pair: value.pair.clone(),
         deleting: value.deleting,
-        switch: SwitchFields::of(value.switch.as_deref()),
+        switch,
     }
 }
 

@@ -21,7 +21,7 @@ pub struct SourceConfigs {
 }
 
 /// Limits of record timestamps. The last key exists before Kafka 4.0, the others since 3.6.
-pub(super) const TIMESTAMP_LIMITS: [&str; 3] = [
+pub(crate) const TIMESTAMP_LIMITS: [&str; 3] = [
     "message.timestamp.before.max.ms",
     "message.timestamp.after.max.ms",
     "message.timestamp.difference.max.ms",

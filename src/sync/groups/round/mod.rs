@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 use truemirror_config::Groups;
@@ -28,11 +29,15 @@ use super::commit_wait::CommitWait;
 use super::deleted::SeenOffsets;
 use super::idle::IdleGroups;
 use super::kept_offsets::KeptOffsets;
-use super::offsets::{Copies, DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
+use super::offsets::{
+    Copies, DestinationGroup, Offsets, OffsetsByGroup, OurOffsets, has_higher_offset,
+};
 use super::records::RoundRecords;
 use super::same_logs::SameLogs;
 use super::scope::Scope;
 use super::stats::RoundStats;
+use super::switch_rounds::SwitchRound;
+use super::switch_starts::LogStarts;
 use super::{inherited, read};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
@@ -142,11 +147,11 @@ impl OffsetCopy {
         self.same_logs.retain(|name| copies.contains_key(name));
     }
 
-    /// Runs a round for the topics of a planned switch. Succeeds only if every offset was synced.
+    /// Runs a round for the topics of a planned switch.
     pub(super) async fn switch_round(
         &mut self,
         topics: BTreeSet<Arc<str>>,
-    ) -> Result<(), RoundError> {
+    ) -> Result<SwitchRound, RoundError> {
         let scope = Scope::Switching(topics);
         let mut stats = RoundStats::default();
         if let Err(reason) = self.sync(&scope, &mut stats).await {
@@ -154,8 +159,10 @@ impl OffsetCopy {
         }
 
         stats.outcome_of_switch()?;
-        let deferred = stats.deferred.map(RoundError::Passing);
-        deferred.map_or(Ok(()), Err)
+        Ok(SwitchRound {
+            deferred: stats.deferred,
+            may_skip: stats.may_skip,
+        })
     }
 
     /// Runs one round. Returns its outcome, or `None` if there was nothing to do.
@@ -236,13 +243,22 @@ impl OffsetCopy {
             return Ok(took_over);
         }
 
-        let mut at_source = self.read_source(scope, &copies, &records, stats).await;
+        let context = self.context.clone();
+        let is_switching = matches!(scope, Scope::Switching(_));
+        let (mut at_source, log_starts) = tokio::join!(
+            self.read_source(scope, &copies, &records, stats),
+            OptionFuture::from(is_switching.then(|| Box::pin(LogStarts::read(&context, &copies))))
+        );
         if asks_all_groups {
             inherited::leave_to_offset_sync(&self.context, &mut records, &at_source).await?;
             self.follow_deletions(&copies, &at_source, &records, stats)
                 .await;
         }
 
+        if let Some(log_starts) = log_starts {
+            log_starts.compare(&copies, stats);
+            log_starts.raise(&mut at_source);
+        }
         if took_over {
             self.idle = IdleGroups::default();
         }
@@ -312,8 +328,9 @@ impl OffsetCopy {
         let at_destination =
             read::read_destination(&self.context, &groups, &self.shares, stats).await;
         self.ours.load(&records.all, &at_source, &at_destination);
-        if let Scope::Stopped(topics) = scope {
-            self.ours.settle(&(topics & &self.switched_topics()));
+        if let Scope::Switching(topics) = scope {
+            self.ours.settle(topics);
+            stats.may_skip |= has_higher_offset(&at_source, &at_destination);
         }
 
         let mut pending = self.ours.differing(&at_source, &at_destination);

@@ -12,7 +12,7 @@ use truemirror_domain::topics::desired::TopicGate;
 use super::Topic;
 use super::phase::{CopySighting, TopicPhase};
 use crate::topics::context::Context;
-use crate::topics::events::{Effect, Effects, TopicWork};
+use crate::topics::events::{Effect, Effects, StopPhase, TopicWork};
 use crate::topics::reasons;
 
 impl Topic {
@@ -179,7 +179,7 @@ impl Topic {
         }
     }
 
-    /// Queues the restore of the configs, if all partitions are STOPPED. `is_known` says that the
+    /// Queues the next step of a stop, if all partitions are STOPPED. `is_known` says that the
     /// reconciler has had its first complete view of the mirror's topics.
     pub(super) fn restore_if_stopped(
         &mut self,
@@ -208,7 +208,12 @@ impl Topic {
 
         if is_stopped {
             self.restored_by = Some(record.state_epoch);
-            self.queue(TopicWork::Restore, effects);
+            let phase = if record.is_writable() {
+                StopPhase::Restore
+            } else {
+                StopPhase::MakeWritable
+            };
+            self.queue(TopicWork::GiveBack(phase), effects);
         }
     }
 

@@ -1,0 +1,42 @@
+//! Compares the versions of processes, so that a process uses a feature only if its peers know it.
+
+/// The major and minor version of a release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Release(u32, u32);
+
+impl Release {
+    /// Knows the step `Restore` of a switch, and switches whose topics are marked by notes.
+    pub const SHORT_SWITCH: Self = Self(0, 7);
+
+    /// True if a process of this `version` lacks the features of the release. Every release has
+    /// announced a version that can be parsed, so any other text comes from a later one.
+    pub fn is_newer_than(self, version: &str) -> bool {
+        let mut numbers = version.split('.').map(str::parse);
+        match (numbers.next(), numbers.next()) {
+            (Some(Ok(major)), Some(Ok(minor))) => Self(major, minor) < self,
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_are_compared_by_number() {
+        for (version, is_older) in [
+            ("0.6.0", true),
+            ("0.6.12", true),
+            ("0.7.0", false),
+            ("0.10.0", false),
+            ("1.0.0-rc1", false),
+        ] {
+            assert_eq!(
+                Release::SHORT_SWITCH.is_newer_than(version),
+                is_older,
+                "{version}"
+            );
+        }
+    }
+}
