@@ -98,6 +98,10 @@ pub(crate) struct State {
     /// Topic configs that only the brokers still have. The controller does not know them, so it
     /// ignores a request to remove them.
     pub(crate) stale_configs: BTreeSet<&'static str>,
+    /// The controller validates changes of topic configs, but fails to make them.
+    pub(crate) fails_config_changes: bool,
+    /// The number of changes of a topic's configs that the controller has made.
+    pub(crate) config_changes: u64,
     pub(crate) topics: BTreeMap<Arc<str>, Topic>,
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     pub(crate) group_configs: BTreeMap<Arc<str>, Configs>,

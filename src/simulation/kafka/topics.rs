@@ -317,7 +317,9 @@ impl State {
                 }
                 Some(_) if changes_fixed_config => ErrorCode::POLICY_VIOLATION,
                 Some(_) if request.validate_only => ErrorCode::NONE,
+                Some(_) if self.fails_config_changes => ErrorCode::REQUEST_TIMED_OUT,
                 Some(topic) => {
+                    self.config_changes += 1;
                     for config in &resource.configs {
                         let key = config.name.to_string();
                         match &config.value {

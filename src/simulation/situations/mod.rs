@@ -31,6 +31,7 @@ mod migration;
 mod misplaced;
 mod moved_configs;
 mod readiness;
+mod short_moves;
 mod stage;
 mod table;
 mod topic_identity;
@@ -173,4 +174,8 @@ fn every_stored_output_file_belongs_to_a_scenario() {
         let file = entry.unwrap().path();
         assert!(expected.contains(&file), "delete {}", file.display());
     }
+}
+
+fn is_full_suite() -> bool {
+    std::env::var("TRUEMIRROR_TEST_SCALE").is_ok_and(|scale| scale == "full")
 }

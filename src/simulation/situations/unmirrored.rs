@@ -544,8 +544,11 @@ fn live_state_records(cluster: &Kafka) -> usize {
 
 #[test]
 fn deleted_topics_leave_no_state_records_metrics_or_acls() {
-    let is_full_suite = std::env::var("TRUEMIRROR_TEST_SCALE").is_ok_and(|scale| scale == "full");
-    let (waves, topics_of_wave) = if is_full_suite { (10, 500) } else { (2, 25) };
+    let (waves, topics_of_wave) = if super::is_full_suite() {
+        (10, 500)
+    } else {
+        (2, 25)
+    };
 
     play(async |stage| {
         start_pair(stage, "policy.keep_deleted = '1m'\n").await;

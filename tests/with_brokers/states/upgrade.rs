@@ -1,10 +1,11 @@
-//! Tests an upgrade from release 0.5.0. The current version must take over the state topic that the
-//! released binary has written.
+//! Tests upgrades from released binaries. The current version must take over the state topic that
+//! they have written, and work beside the previous release.
 
 mod long {
     use tokio::process::Command;
 
     use crate::eventually;
+    use crate::failback::pairs::{start_pair, wait_standing_by};
     use crate::support::daemon::{Daemon, config};
     use crate::support::kafka::{shared_pair, unique};
     use crate::support::operate::{done, operate, text};
@@ -12,11 +13,12 @@ mod long {
     use crate::support::settings::Settings;
     use crate::support::steps::{arrives, end, end_of, produce, reconfigure, reload, wait_in};
 
-    const RELEASE: &str = "e423d559";
+    const RELEASE_0_5_0: &str = "e423d559";
+    const PREVIOUS_RELEASE: &str = "11a30a6e";
 
-    async fn released_program() -> String {
+    async fn released_program(commit: &str) -> String {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
-        let output = Command::new(script).arg(RELEASE).output().await.unwrap();
+        let output = Command::new(script).arg(commit).output().await.unwrap();
         assert!(output.status.success(), "{}", text(&output.stderr));
         text(&output.stdout).trim().to_owned()
     }
@@ -30,8 +32,40 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_pair_switches_back_and_forth_with_the_previous_release_at_one_site() {
+        let program = released_program(PREVIOUS_RELEASE).await;
+        let (a, b) = shared_pair().await;
+        let topic = unique("mixed");
+        a.create_topic(&topic, 2, 1, &[]).await;
+        produce(a, &topic, 0, &records(1, 10)).await;
+
+        let (mut current, mut other) = start_pair(a, b, &[&topic], "").await;
+        wait_standing_by(&mut other).await;
+        end(&mut other).await;
+        let file = std::fs::read_to_string(other.config_file()).unwrap();
+        let mut previous = Daemon::start_program(&program, &file, &[]);
+
+        for _ in 0..2 {
+            let moves = [
+                (&mut current, "test", a, b),
+                (&mut previous, "test-back", b, a),
+            ];
+            for (daemon, mirror, source, destination) in moves {
+                produce(source, &topic, 1, &records(2, 5)).await;
+                arrives(source, destination, &[&topic]).await;
+                wait_for_ready_status(daemon, &["Switch    ready".to_owned()]).await;
+
+                done(daemon, &["switch", "--mirror", mirror, "--all", "--yes"]).await;
+                produce(destination, &topic, 0, &records(3, 5)).await;
+                arrives(destination, source, &[&topic]).await;
+            }
+        }
+        assert_eq!(end_of(a, &topic).await, 30);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn deleted_excluded_and_fully_migrated_topics_are_no_longer_mirrored_after_an_upgrade() {
-        let program = released_program().await;
+        let program = released_program(RELEASE_0_5_0).await;
         let (source, destination) = shared_pair().await;
         let names = ["lasting", "deleted", "excluded", "finished"].map(unique);
         let topics @ [lasting, deleted, excluded, finished] = names.each_ref().map(String::as_str);

@@ -34,6 +34,8 @@ enum Victim {
     Process,
     /// The source cluster. It returns at once, or after the command has ended.
     Source,
+    /// The destination cluster, which returns at once.
+    Destination,
 }
 
 /// True if the switch was rejected or aborted. After any other failure of the command, the switch
@@ -295,8 +297,13 @@ impl<'w> Operator<'w> {
             destination,
         } = self.clusters();
         let fences = source.state().has_authorizer && chance(70);
-        let victim =
-            chance(50).then(|| one_of(&[Victim::Command, Victim::Process, Victim::Source]));
+        let victims = [
+            Victim::Command,
+            Victim::Process,
+            Victim::Source,
+            Victim::Destination,
+        ];
+        let victim = chance(50).then(|| one_of(&victims));
         info!(fences, ?victim, "the operator switches");
 
         for cluster in &world.clusters {
@@ -445,11 +452,16 @@ impl<'w> Operator<'w> {
 
         // Choose the moment by the number of requests that change the destination, rather than by
         // time. Each step of a switch writes to truemirror's state topic there, so this hits the
-        // short steps too.
-        let changes_at_kill =
-            destination.state().changes + one_of(&[1, 2, 3, 4, 6, 8, 10, 12, 16, 20]);
+        // short steps too. The last moment is the first config change, when most topics are writable
+        // but not yet restored.
+        let changes_at_kill = destination.state().changes
+            + one_of(&[1, 2, 3, 4, 6, 8, 10, 12, 16, 20, 24, 1_000, 1_000]);
+        let config_changes = destination.state().config_changes;
         let moment = async {
-            let is_reached = |state: &mut State| (state.changes >= changes_at_kill).then_some(());
+            let is_reached = |state: &mut State| {
+                (state.changes >= changes_at_kill || state.config_changes > config_changes)
+                    .then_some(())
+            };
             destination
                 .wait_for(Duration::from_secs(8), is_reached)
                 .await;
@@ -471,6 +483,10 @@ impl<'w> Operator<'w> {
             Victim::Process => {
                 mirror.borrow_mut().kill(millis_below(4_000));
                 Some(running.await)
+            }
+            Victim::Destination => {
+                info!("a cluster goes down");
+                Some(join(running, restart(destination)).await.0)
             }
             Victim::Source => {
                 self.world.applications.borrow_mut().crash();

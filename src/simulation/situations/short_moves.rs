@@ -1,0 +1,290 @@
+//! Scenario tests for the time in which clients cannot write: the preparation of a switch, the
+//! configs that are restored while clients write, a source that is down, and very many topics.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use truemirror_config::Security;
+use truemirror_domain::failover::switch::PREPARATION_LIFETIME;
+use truemirror_domain::types::TopicPartition;
+use truemirror_kafka::network::dial::Secured;
+use truemirror_kafka::network::peer::Peers;
+use truemirror_wire::mirror_rpc::{ALL_TOPICS, BeginSwitchRequest, BeginSwitchResponse};
+use truemirror_wire::switch_record::SwitchOptionsFields;
+
+use super::stage::{Stage, expire, produce};
+use super::table::{EAST, WEST, configure_pair, start_pair};
+use super::{is_full_suite, play};
+use crate::kafka::{Configs, Kafka};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const DAY: &str = "86400000";
+const WEEK: &str = "604800000";
+const YEAR: &str = "31536000000";
+
+fn config(cluster: &Kafka, key: &str) -> String {
+    cluster.state().config("orders", key).to_owned()
+}
+
+fn set(cluster: &Kafka, key: &str, value: &str) {
+    let mut state = cluster.state();
+    let configs = &mut state.topics.get_mut("orders").unwrap().configs;
+    configs.insert(key.into(), value.into());
+}
+
+fn offset_of_billing(cluster: &Kafka) -> i64 {
+    cluster.state().group("billing").offsets[&TopicPartition::new("orders", 0)].offset
+}
+
+fn commit_for_billing(cluster: &Kafka, offset: i64) {
+    let mut state = cluster.state();
+    let offsets = &mut state.group("billing").offsets;
+    offsets
+        .get_mut(&TopicPartition::new("orders", 0))
+        .unwrap()
+        .offset = offset;
+}
+
+/// Sends the request with which the command prepares a switch to west, or confirms it.
+async fn request_switch(dry_run: bool) -> BeginSwitchResponse {
+    let request = BeginSwitchRequest {
+        mirror_name: "east-to-west".into(),
+        options: SwitchOptionsFields {
+            patterns: vec![ALL_TOPICS.into()],
+            timeout_ms: 60_000,
+            ..SwitchOptionsFields::default()
+        },
+        dry_run,
+        preparation_id: 7,
+        ..BeginSwitchRequest::default()
+    };
+
+    let peers = Peers::new(Secured::for_command(
+        &Security::default(),
+        "listener",
+        MINUTE,
+    ));
+    let listener = "127.0.0.1:9494".parse().unwrap();
+    peers.call(&listener, &request, MINUTE).await.unwrap()
+}
+
+async fn prepare() {
+    let response = request_switch(true).await;
+    assert!(
+        !response.is_unprepared && response.switch.obstacle.is_none(),
+        "{response:?}"
+    );
+    assert_eq!(response.switch.topics.len(), 2);
+}
+
+/// Returns the time until the switch has restored the configs.
+async fn confirm(stage: &Stage) -> Duration {
+    let confirmed_at = Instant::now();
+    assert_eq!(request_switch(false).await.switch.id, 1);
+
+    while config(&stage.west, "retention.ms") == "-1" {
+        assert!(
+            confirmed_at.elapsed() < MINUTE,
+            "the switch does not complete"
+        );
+        sleep(Duration::from_millis(10)).await;
+    }
+    confirmed_at.elapsed()
+}
+
+#[test]
+fn the_quiet_of_a_switch_passes_while_the_operator_confirms() {
+    for (quiet_seconds, waited_seconds) in [(4, 0), (0, 3)] {
+        play(async |stage| {
+            start_pair(stage).await;
+            prepare().await;
+
+            produce(&stage.east, "orders", 5);
+            sleep(Duration::from_secs(quiet_seconds)).await;
+            commit_for_billing(&stage.east, 105);
+
+            assert_eq!(confirm(stage).await.as_secs(), waited_seconds);
+            assert_eq!(offset_of_billing(&stage.west), 105);
+        });
+    }
+}
+
+#[test]
+fn a_preparation_that_nobody_confirms_leaves_nothing_behind() {
+    play(async |stage| {
+        start_pair(stage).await;
+        prepare().await;
+        stage.expect(WEST, "status", 0, "No action needed").await;
+
+        sleep(PREPARATION_LIFETIME).await;
+        assert!(request_switch(false).await.is_unprepared);
+        stage.settle().await;
+        stage.expect(WEST, "status", 0, "Active    east").await;
+    });
+}
+
+#[test]
+fn a_retention_that_is_raised_just_before_the_confirmation_is_restored() {
+    play(async |stage| {
+        start_pair(stage).await;
+        prepare().await;
+        sleep(MINUTE).await;
+
+        set(&stage.east, "retention.ms", YEAR);
+        confirm(stage).await;
+        assert_eq!(config(&stage.west, "retention.ms"), YEAR);
+    });
+}
+
+#[test]
+fn a_prepared_switch_refuses_a_group_that_has_moved_ahead_on_the_standby() {
+    play(async |stage| {
+        start_pair(stage).await;
+        prepare().await;
+
+        commit_for_billing(&stage.west, 90);
+        assert_eq!(request_switch(false).await.switch.id, 1);
+        stage.settle().await;
+        stage.expect(WEST, "status", 1, "Active    east").await;
+    });
+}
+
+#[test]
+fn a_dry_run_syncs_no_offset() {
+    play(async |stage| {
+        configure_pair(stage, "groups.interval = '1h'\n");
+        stage.start_together(&[WEST, EAST]).await;
+        sleep(60 * MINUTE).await;
+        assert_eq!(offset_of_billing(&stage.west), 40);
+
+        commit_for_billing(&stage.east, 50);
+        stage
+            .expect(WEST, "switch --to west --dry-run", 0, "ready to switch")
+            .await;
+        assert_eq!(offset_of_billing(&stage.west), 40);
+    });
+}
+
+#[test]
+fn a_switch_leaves_a_group_within_the_log_that_its_last_trim_leaves() {
+    play(async |stage| {
+        start_pair(stage).await;
+        expire(&stage.east, "orders", 100);
+
+        stage
+            .expect(WEST, "switch --to west --yes", 0, "west is active")
+            .await;
+        assert_eq!(offset_of_billing(&stage.west), 100);
+    });
+}
+
+#[test]
+fn clients_write_before_the_configs_are_restored_and_the_change_of_an_owner_survives() {
+    for command in ["switch", "failover"] {
+        play(async |stage| {
+            set(&stage.east, "compression.type", "zstd");
+            start_pair(stage).await;
+            stage.west.state().fails_config_changes = true;
+
+            let command = format!("{command} --to west --yes --timeout 20s");
+            let printed = stage.run(WEST, &command).await;
+            assert!(printed.stdout.contains("writable"), "{printed:?}");
+            assert!(printed.stderr.contains("restored"), "{printed:?}");
+            assert_eq!(printed.exit_code, 1);
+            assert!(stage.has_finding(WEST, "config-not-restored").await);
+            assert_eq!(
+                config(&stage.east, "retention.ms"),
+                WEEK,
+                "the reverse mirror waits"
+            );
+
+            set(&stage.west, "retention.ms", YEAR);
+            stage.start(WEST).await;
+            stage.west.state().fails_config_changes = false;
+            stage.settle().await;
+
+            assert_eq!(config(&stage.west, "retention.ms"), YEAR);
+            assert_eq!(config(&stage.west, "compression.type"), "zstd");
+            stage.expect(WEST, "status", 0, "No action needed").await;
+        });
+    }
+}
+
+#[test]
+fn a_retention_that_is_shortened_before_the_restore_stays_and_is_reported() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.west.state().fails_config_changes = true;
+        stage
+            .run(WEST, "switch --to west --yes --timeout 20s")
+            .await;
+
+        set(&stage.west, "retention.ms", DAY);
+        stage.west.state().fails_config_changes = false;
+        stage.settle().await;
+        assert_eq!(config(&stage.west, "retention.ms"), DAY);
+        assert!(stage.has_finding(WEST, "retention-shortened").await);
+    });
+}
+
+#[test]
+fn silence_before_a_failover_counts_towards_its_wait_for_the_source() {
+    for (silent_seconds, expected) in [(0, 9..16), (15, 0..4), (300, 0..4)] {
+        play(async |stage| {
+            start_pair(stage).await;
+            stage.east.state().is_silent = true;
+            sleep(Duration::from_secs(silent_seconds)).await;
+
+            let begun = Instant::now();
+            stage
+                .expect(WEST, "failover --to west --yes", 0, "west is active")
+                .await;
+            let took = begun.elapsed();
+            assert!(
+                expected.contains(&took.as_secs()),
+                "{took:?} after {silent_seconds} s"
+            );
+        });
+    }
+}
+
+/// Switches these topics to west, kills west, and fails over to east.
+fn move_there_and_back(count: usize, name_length: usize, limits: &str) {
+    play(async |stage| {
+        for number in 0..count {
+            let name = format!("t{number:0width$}", width = name_length - 1);
+            stage.east.state().create_topic(&name, 1, Configs::new());
+        }
+        configure_pair(stage, "");
+        stage.edit_configuration(WEST, r#"["orders", "invoices"]"#, r#"["t.*"]"#);
+        stage.append_to_configuration(WEST, limits);
+        stage.start_together(&[WEST, EAST]).await;
+
+        let switched = format!("{count} topics switched");
+        stage
+            .expect(WEST, "switch --to west --yes", 0, &switched)
+            .await;
+        stage.settle().await;
+        stage.west.kill().await;
+        stage.kill(WEST).await;
+
+        let writable = format!("{count} topics writable");
+        stage
+            .expect(
+                EAST,
+                "failover --to east --yes --abandon-source",
+                0,
+                &writable,
+            )
+            .await;
+    });
+}
+
+#[test]
+fn a_switch_and_a_failover_move_more_names_than_fit_into_a_record_or_a_request() {
+    if is_full_suite() {
+        move_there_and_back(30_000, 40, "");
+    } else {
+        move_there_and_back(810, 249, "[limits]\nrequest_max_bytes = '128KiB'\n");
+    }
+}
