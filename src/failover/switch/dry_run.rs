@@ -11,7 +11,7 @@ use truemirror_wire::switch_record::SwitchResult;
 
 use super::context::Switcher;
 use super::ends::read_ends;
-use super::prerequisites::Prepared;
+use super::preparations::Prepared;
 
 /// The timeout for a dry run. Another truemirror process may have forwarded the command to this
 /// one, so this is shorter than the timeout with which that process waits for the response.

@@ -14,6 +14,7 @@ mod late_records;
 mod losses;
 mod partitions;
 mod preparations;
+mod preparer;
 mod prerequisites;
 mod run;
 mod share_groups;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failover::switch::{Event, PREPARATION_LIFETIME};
+use truemirror_domain::failover::switch::Event;
 use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::status::JobName;
@@ -21,29 +21,12 @@ use truemirror_sync::jobs::Jobs;
 use super::context::Switcher;
 use super::ends::ask_source;
 use super::last_rounds::check_failures;
+use super::preparations::Prepared;
 use crate::epochs::missing_election_permission;
 
 /// After this time, the source's retention is read again before the stop. If a raise were missed,
 /// the destination would delete records that their owner wants to keep.
 const RETENTION_LIFETIME: Duration = Duration::from_secs(10);
-
-/// The result of a preparation. It has no offsets, because those are always read afresh.
-#[derive(Clone, Debug)]
-pub(super) struct Prepared {
-    at: Instant,
-    /// The topics whose final configs were validated, sorted.
-    pub(super) topics: Vec<Arc<str>>,
-    /// The source's retention before its configs were synced.
-    retentions: BTreeMap<Arc<str>, Retention>,
-    /// They are reported only if the switch reaches its stop.
-    pub(super) warnings: Vec<String>,
-}
-
-impl Prepared {
-    pub(super) fn is_valid(&self) -> bool {
-        self.at.elapsed() < PREPARATION_LIFETIME
-    }
-}
 
 impl Switcher {
     /// Checks the permissions for the write fence and for leader elections. Changes nothing.

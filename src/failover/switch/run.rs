@@ -30,8 +30,7 @@ use super::context::event_from_sync_error;
 use super::ends::read_ends;
 use super::last_rounds::check_failures;
 use super::late_records::late_records_warning;
-use super::preparations::{Facts, Quiet};
-use super::prerequisites::Prepared;
+use super::preparations::{Facts, Prepared, Quiet};
 use super::states::Writability;
 
 /// The pause between two polls of the partition states.

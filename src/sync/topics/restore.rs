@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::desired::Hold;
 use truemirror_kafka::admin::effective;
 use truemirror_kafka::cluster::{Lane, Topics};
 
@@ -16,10 +17,12 @@ use super::context::Context;
 use super::describe::at_destination;
 use super::step_error::{StepError, refused_configs};
 use super::time_limit::suspend_retention_ms;
-use super::writable::StoppedTopics;
 use crate::configs::final_changes::{FinalChanges, Mismatches, Restorations};
 use crate::jobs::polls::PAUSES;
 use crate::jobs::source_topics::is_same;
+
+/// The topics of one step, each with its overrides if this process has seen them in force.
+pub(super) type StoppedTopics = BTreeMap<Arc<str>, Option<Hold>>;
 
 pub(super) type Records = BTreeMap<Arc<str>, TopicValue>;
 

@@ -20,8 +20,8 @@ use super::create::prepare;
 use super::events::{Event, StepResult, StopPhase, TopicWork};
 use super::hold::hold_or_wait;
 use super::recreate::recreate;
-use super::restore::restore;
-use super::writable::{StoppedTopics, make_writable};
+use super::restore::{StoppedTopics, restore};
+use super::writable::make_writable;
 
 /// How many holds run at the same time. The steps without a queue of their own have a separate
 /// limit of the same size. Concurrent steps combine their requests.

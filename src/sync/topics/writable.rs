@@ -9,21 +9,19 @@ use futures::future::join_all;
 use truemirror_domain::shard::EpochChange;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::desired::Hold;
 use truemirror_domain::topics::fence::FenceKind;
 use truemirror_domain::topics::restore_order::{Overrides, RestoreOrder};
 use truemirror_kafka::admin::default_values;
 
 use super::context::Context;
 use super::describe::destination_defaults;
-use super::restore::{Failures, Records, apply_plans, forget_deleted, plan_changes, read_records};
+use super::restore::{
+    Failures, Records, StoppedTopics, apply_plans, forget_deleted, plan_changes, read_records,
+};
 use super::role_changes::await_log_starts;
 use super::size_limit::raise_retention_bytes;
 use super::step_error::StepError;
 use crate::configs::final_changes::Restorations;
-
-/// The topics of one step, each with its overrides if this process has seen them in force.
-pub(super) type StoppedTopics = BTreeMap<Arc<str>, Option<Hold>>;
 
 /// Hands these topics to their clients. All their partitions must be STOPPED.
 #[truemirror_host::boxed]
