@@ -2,6 +2,7 @@
 //! topics, sends the request to a running truemirror process, and prints the result for each topic.
 //! That process, the server, decides whether the change is allowed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_domain::side::BySide;
@@ -163,6 +164,29 @@ impl<'a> TopicCommand<'a> {
         Ok((resolved, Some(mirror.clone())))
     }
 
+    /// The names that the request of a stop must carry. Those of a large cluster would not fit into
+    /// it, so it leaves out the topics that the server finds by the patterns. A FAILED topic may have
+    /// no state record, and the server reports that only for a name.
+    pub(super) fn names_to_stop(
+        &self,
+        resolved: &Resolved,
+        described: Option<&DescribedMirror>,
+    ) -> Vec<Arc<str>> {
+        let is_recorded = |topic: &&DescribedMirrorTopic| {
+            let mut states = topic.partitions.iter().map(state_of);
+            !topic.partitions.is_empty() && states.all(|state| state != PartitionState::Failed)
+        };
+        let topics = described.into_iter().flat_map(|mirror| &mirror.topics);
+        let recorded: BTreeSet<_> = topics
+            .filter(is_recorded)
+            .map(|topic| &topic.topic_name)
+            .collect();
+
+        let mut names = resolved.topics.clone();
+        names.retain(|name| self.selection.name_set.contains(name) || !recorded.contains(name));
+        names
+    }
+
     /// Sends the command, as a dry run if the command line says so.
     pub(super) async fn send(&self, names: &[Arc<str>]) -> Result<ChangeResponse, OperateError> {
         self.send_request(names, self.dry_run, CURRENT_STATE).await
@@ -199,12 +223,7 @@ impl<'a> TopicCommand<'a> {
         let mirror_name = Arc::from(self.mirror);
         let patterns: Vec<_> = self.selection.patterns.texts().map(Arc::from).collect();
         let topic = |topic_name| MirrorTopicName { topic_name };
-        // The server matches the patterns of a stop itself. The names of all topics of a large
-        // cluster would not fit into one request.
-        let is_sent = |name: &&Arc<str>| {
-            self.change != Change::Stop || self.selection.name_set.contains(*name)
-        };
-        let topics: Vec<_> = names.iter().filter(is_sent).cloned().map(topic).collect();
+        let topics: Vec<_> = names.iter().cloned().map(topic).collect();
 
         // The five responses have different types with the same fields.
         macro_rules! call {

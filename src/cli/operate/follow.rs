@@ -78,8 +78,12 @@ pub(super) async fn follow(
                 eprint(&aborted_text(mirror, clusters, &current))?;
                 return Ok(None);
             }
+
+            // A restore that is stuck must not keep the command waiting. `status` reports it.
+            if previous.step != SwitchStep::Restore {
+                changed_at = Instant::now();
+            }
             previous = current;
-            changed_at = Instant::now();
         }
         sleep(READ_PAUSE).await;
     }

@@ -177,7 +177,8 @@ impl TopicCommand<'_> {
         verdict: &StopVerdict,
     ) -> Result<u8, OperateError> {
         let (resolved, described) = self.resolve().await?;
-        let response = self.send(&resolved.topics).await?;
+        let names = self.names_to_stop(&resolved, described.as_ref());
+        let response = self.send(&names).await?;
         let outcome = self.outcome_of(response, &resolved)?;
         if !self.print_stop(&outcome)? || !self.confirms_epochs(&outcome)? {
             return Ok(exit::FAILED);
@@ -202,10 +203,11 @@ impl TopicCommand<'_> {
             is_needless,
             awaits_source,
         } = approved;
+        let names = self.names_to_stop(&resolved, described.as_ref());
         let response = if awaits_source {
-            self.send_with_source_reachable(&resolved.topics).await?
+            self.send_with_source_reachable(&names).await?
         } else {
-            self.send(&resolved.topics).await?
+            self.send(&names).await?
         };
         let mut outcome = self.outcome_of(response, &resolved)?;
 

@@ -150,7 +150,8 @@ impl<'p> Preview<'p> {
         if topics.is_empty() && consent != Consent::Waived && !self.verdict.is_settled {
             // The source may have topics that are not in the mirror's state yet. Only the server
             // can find those, so ask it with a dry run.
-            let outcome = command.send_dry_run(&resolved.topics).await?;
+            let names = command.names_to_stop(&resolved, described.as_ref());
+            let outcome = command.send_dry_run(&names).await?;
             outcome.accepted_count(command.mirror)?;
             let mut found: Vec<_> = outcome.topics.into_iter().map(|topic| topic.name).collect();
             if found.is_empty() && resolved.left_out.is_empty() {

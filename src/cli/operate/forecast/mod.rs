@@ -383,8 +383,8 @@ mod tests {
         for line in [
             "orders 12 60.0 1",
             "quiet 0 0.0 0",
-            "time until us is writable: about 3 s if eu refuses connections, about 16 s if \
-             connections time out (estimate)",
+            "time until us is writable: about 14 s if eu fails now, and 10 s less if it has been \
+             silent for that long (estimate)",
             "total 12 60.0 1",
             "orders, partition 0: producer id 9 has an open transaction starting at offset 40, 3 \
              records; a failover drops it",
