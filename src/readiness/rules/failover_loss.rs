@@ -26,7 +26,12 @@ pub(crate) fn failover_loss(
     findings: &[Finding],
 ) -> Loss {
     let has = |code| findings.iter().any(|finding| finding.is(code));
-    let leaves_topics_out = has(Code::NotMirrored) || selected_only_there(facts, moving).is_some();
+    // The source may have recreated a topic while it was not selected, so its offsets prove nothing
+    // until it is mirrored again.
+    let has_reselected =
+        facts.is_local && !facts.situation.selector.reselected(facts.states).is_empty();
+    let leaves_topics_out =
+        has(Code::NotMirrored) || has_reselected || selected_only_there(facts, moving).is_some();
 
     // The measurement covers only the ends of the moving topics' logs. It misses topics that are
     // not mirrored, and records that the standby is missing at the start of a log.

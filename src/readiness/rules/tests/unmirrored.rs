@@ -4,6 +4,7 @@
 #![cfg(test)]
 
 use truemirror_domain::access::authorizer::example_rules;
+use truemirror_domain::failover::loss::Unknown;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::Side::Source;
 use truemirror_domain::state_topic::notes::Note;
@@ -13,6 +14,7 @@ use truemirror_domain::state_topic::unmirrored::{
 use truemirror_domain::types::TopicId;
 
 use super::scene::{Case, IDS, Scene, assert_cases, status};
+use crate::rules::failover_loss::failover_loss;
 use crate::rules::kept_copies::kept_copy_findings;
 use crate::rules::unfenced::unfenced_findings;
 
@@ -141,4 +143,13 @@ fn topics_that_applications_can_write_to_on_the_standby_are_reported() {
         ),
     ];
     assert_cases(Scene::healthy, unfenced_findings, cases);
+}
+
+#[test]
+fn the_loss_is_unknown_until_a_reselected_topic_is_mirrored_again() {
+    let mut scene = Scene::healthy();
+    note(&mut scene, UnmirroredCause::Deselected, KeptCopy::default());
+
+    let loss = scene.judge(|facts, survey| failover_loss(facts, &survey.moving, &[]));
+    assert_eq!(loss.why_unknown(), Some(Unknown::TopicsLeftOut));
 }
