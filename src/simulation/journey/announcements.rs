@@ -80,8 +80,12 @@ impl Announcements {
         }
     }
 
+    pub(super) fn needs_recover(&self, topic: &str) -> bool {
+        self.unapproved.contains(topic)
+    }
+
     pub(super) fn is_approved(&self, topic: &str) -> bool {
-        !self.unapproved.contains(topic) && self.certain.iter().any(|(name, _)| **name == *topic)
+        !self.needs_recover(topic) && self.certain.iter().any(|(name, _)| **name == *topic)
     }
 
     fn add(&mut self, topic: &str, destruction: RecordRemoval) {

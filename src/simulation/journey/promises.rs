@@ -241,7 +241,29 @@ impl MirroredClusters<'_> {
         self.has_committed_offsets(&commits(&self.source))
     }
 
-    pub(super) fn has_committed_offsets(&self, commits: &CommittedOffsets) -> Result<(), String> {
+    /// Like `has_committed_offsets`, after a switch. A switch raises an offset whose record the source
+    /// has deleted, even if the destination still has that record.
+    pub(super) fn has_switched_offsets(&self, commits: &CommittedOffsets) -> Result<(), String> {
+        let mut expected = commits.clone();
+        for ((group, partition), offset) in &mut expected {
+            let mut source = self.source.state();
+            let stored = source.partition(&partition.topic, partition.partition);
+            let deleted = *offset..=stored.map_or(0, |stored| stored.log.start());
+
+            let mut copy = self.copy.state();
+            let arrived = copy
+                .group(group)
+                .offsets
+                .get(partition)
+                .map(|commit| commit.offset);
+            *offset = arrived
+                .filter(|arrived| deleted.contains(arrived))
+                .unwrap_or(*offset);
+        }
+        self.has_committed_offsets(&expected)
+    }
+
+    fn has_committed_offsets(&self, commits: &CommittedOffsets) -> Result<(), String> {
         let mut source = self.source.state();
         let mut copy = self.copy.state();
         for ((group, partition), &committed) in commits {

@@ -386,9 +386,8 @@ impl<'w> Operator<'w> {
                 }
             }
 
-            if !has_pair {
-                self.approve_unannounced(mirror, &rows, announced).await;
-            }
+            self.approve_unannounced(mirror, &rows, has_pair, announced)
+                .await;
             self.remove_blockers(mirror, &rows).await;
             for partition in &partitions {
                 let is_of_partition = |row: &&Value| {
@@ -412,12 +411,13 @@ impl<'w> Operator<'w> {
     }
 
     /// Approves the repair of the topics that the applications have created on the destination of a
-    /// one-way mirror. Topics whose repair `plan` or a dry run has already shown (`announced`) are
-    /// left out, because they must not need another approval, unless a command has said so.
+    /// one-way mirror. The topics of a pair, and those whose repair `plan` or a dry run has already
+    /// shown (`announced`), must not need another approval, unless a command has said so.
     async fn approve_unannounced(
         &self,
         mirror: &Mirror,
         rows: &[Value],
+        has_pair: bool,
         announced: &mut Announcements,
     ) {
         let waiting = rows
@@ -426,7 +426,7 @@ impl<'w> Operator<'w> {
         let topics: BTreeSet<_> = waiting.filter_map(|row| row["topic"].as_str()).collect();
 
         for topic in topics {
-            if announced.is_approved(topic) {
+            if announced.is_approved(topic) || (has_pair && !announced.needs_recover(topic)) {
                 continue;
             }
             assert!(self.may_differ, "an equal copy of {topic} needs approval");

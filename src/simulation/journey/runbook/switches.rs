@@ -530,7 +530,7 @@ impl<'w> Operator<'w> {
             let lost = clusters.missing();
             assert!(lost.is_empty(), "a switch loses records: {lost:?}");
             clusters.has_equal_ends(is_clean)?;
-            clusters.has_committed_offsets(clusters.applications.last_committed_offsets())?;
+            clusters.has_switched_offsets(clusters.applications.last_committed_offsets())?;
             clusters.has_first_configs()
         })
         .unwrap_or_else(|fault| panic!("after a switch {fault}"));
