@@ -17,6 +17,7 @@ use truemirror_domain::append::DRAIN;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::status::MirrorStatus;
+use truemirror_domain::throughput::fetch_sessions::SessionRules;
 use truemirror_domain::topics::desired::TopicSet;
 use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_failover::forecast::Forecaster;
@@ -482,6 +483,7 @@ impl MirrorBuilder<'_> {
             config: self.mirror.clone(),
             memory_bytes: Arc::clone(&self.memory_share),
             verify: self.config.verify,
+            fetch_sessions: SessionRules::default(),
             request_timeout: context.request_timeout,
             source: context.source.clone(),
             destination: context.destination.clone(),

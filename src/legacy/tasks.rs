@@ -15,6 +15,7 @@ use truemirror_config::{Groups, OnUnselected, TopicFilter, Verify};
 use truemirror_coordinator::{Handle, TopicSelector, Upstream};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::status::MirrorStatus;
+use truemirror_domain::throughput::fetch_sessions::SessionRules;
 use truemirror_domain::topics::desired::TopicSet;
 use truemirror_failover::listing::Lister;
 use truemirror_kafka::cluster::Cluster;
@@ -94,6 +95,7 @@ pub async fn run_mirror(parts: MirrorParts) {
         config: parts.config.without_later_keys(),
         memory_bytes: parts.memory_bytes,
         verify: parts.verify,
+        fetch_sessions: SessionRules::default(),
         request_timeout: parts.request_timeout,
         source: parts.source,
         destination: parts.destination,

@@ -14,6 +14,7 @@ use truemirror_config as config;
 use truemirror_coordinator::{Handle, Upstream};
 use truemirror_domain::side::Side;
 use truemirror_domain::status::MirrorStatus;
+use truemirror_domain::throughput::fetch_sessions::SessionRules;
 use truemirror_domain::topics::desired::{TopicGate, TopicSet};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::contact::Contact;
@@ -35,6 +36,8 @@ pub struct MirrorParts {
     pub memory_bytes: Arc<AtomicUsize>,
     /// How copies are compared with the source.
     pub verify: config::Verify,
+    /// Which partitions are fetched in sessions that wait longer.
+    pub fetch_sessions: SessionRules,
     /// Time limit of one request to either side.
     pub request_timeout: Duration,
     /// The cluster that records are copied from.

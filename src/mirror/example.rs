@@ -13,6 +13,7 @@ use truemirror_config::Config;
 use truemirror_coordinator::Handle;
 use truemirror_domain::append::DRAIN;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::throughput::fetch_sessions::SessionRules;
 use truemirror_domain::topics::desired::{Hold, TopicEntry, TopicGate, TopicSet};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::Cluster;
@@ -85,6 +86,7 @@ pub fn parts(
         verify: config.verify,
         config: config.mirrors.remove(0),
         memory_bytes: Arc::new((64 << 20).into()),
+        fetch_sessions: SessionRules::default(),
         request_timeout: Duration::from_secs(10),
         source: clusters.source,
         destination: clusters.destination,

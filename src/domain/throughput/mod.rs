@@ -2,6 +2,7 @@
 //! lag. None of them reads a clock; the caller passes in the time.
 
 pub mod back_off;
+pub mod fetch_sessions;
 pub mod fetch_sizes;
 pub mod hole_pace;
 pub mod joining;

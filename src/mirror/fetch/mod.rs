@@ -1,14 +1,15 @@
 //! The consumer side of a mirror: sends Fetch requests to the source and queues the batches.
 //!
 //! A *fetcher* serves the partitions that share a source leader and a destination leader. It keeps
-//! one long poll open for the partitions that are caught up, and sends separate requests for those
-//! with a *backlog*, whose records did not fit into the long poll's response.
+//! long polls open for the partitions that are caught up (`sessions`), and sends separate requests
+//! for those with a *backlog*, whose records did not fit into a long poll's response.
 
 mod backlog;
 mod batches;
 mod recoder;
 mod records;
 mod request;
+mod sessions;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 use tracing::debug;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
+use truemirror_domain::throughput::fetch_sessions::Session;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::cluster::{Lane, Leaders};
 use truemirror_kafka::records::fetcher::{FetchOutcome, Fetched, Fetcher};
@@ -28,7 +30,8 @@ use self::backlog::Backlog;
 use self::recoder::Recoder;
 use self::records::FetchOrigin;
 pub(super) use self::records::{hole_read, source_log_read};
-use self::request::{FetchConnection, Request, may_fetch};
+use self::request::{FetchConnection, Request};
+use self::sessions::{CROWDED_WAIT, Sessions, response_bytes};
 use super::context::Context;
 use super::effects::{Effects, PartitionAction, Timer};
 use super::keys::{FetcherKey, PartitionKey};
@@ -41,18 +44,10 @@ use crate::throttles::Throttles;
 /// How long a fetcher pauses after an early, empty response.
 const EMPTY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The maximum wait of a long poll that leaves out a partition with a full queue or a backlog. It
-/// is short, because that partition may need to rejoin the long poll at any moment.
-const CROWDED_WAIT: Duration = Duration::from_millis(20);
-
-/// The state of one fetcher: its partitions, their long poll and their backlog.
-#[derive(Debug)]
+/// The state of one fetcher: the long polls of its partitions, and their backlog.
+#[derive(Debug, Default)]
 struct FetcherState {
-    members: BTreeSet<PartitionKey>,
-    lane: Lane,
-    /// `None` while the long poll is in flight.
-    fetcher: Option<Fetcher>,
-    polled_at: Instant,
+    sessions: Sessions,
     backlog: Backlog,
 }
 
@@ -158,19 +153,18 @@ impl Fetchers {
 
         // A fetcher without partitions stays until its requests have ended.
         self.by_key.retain(|key, state| {
-            state.members.clear();
-            members.contains_key(key) || state.fetcher.is_none() || state.backlog.has_requests()
+            members.contains_key(key)
+                || state.sessions.has_requests()
+                || state.backlog.has_requests()
         });
 
-        for (key, members) in members {
-            let state = self.by_key.entry(key).or_insert_with(|| FetcherState {
-                members: BTreeSet::new(),
-                lane: next_lane(&mut self.last_lane),
-                fetcher: Some(Fetcher::default()),
-                polled_at: Instant::now(),
-                backlog: Backlog::default(),
-            });
-            state.members = members;
+        for key in members.keys() {
+            self.by_key.entry(*key).or_default();
+        }
+        for (key, state) in &mut self.by_key {
+            let members = members.remove(key).unwrap_or_default();
+            let new_lane = || next_lane(&mut self.last_lane);
+            state.sessions.set_members(members, new_lane, cx);
         }
 
         memory.set_brokers(brokers);
@@ -180,6 +174,10 @@ impl Fetchers {
     /// isolation level has changed.
     pub(super) fn wake_for(&mut self, partition: &Partition) -> bool {
         let fetcher = partition.source().fetcher();
+        if let Some(state) = fetcher.and_then(|key| self.by_key.get_mut(&key)) {
+            state.sessions.wake_for(partition.key());
+        }
+
         let fits = fetcher.is_none_or(|key| key.isolation == transactions::isolation(partition));
         if fits {
             self.due.extend(fetcher);
@@ -252,11 +250,20 @@ impl Fetchers {
 
         self.send_backlogs(partitions, memory, cx, effects);
 
-        // If memory is short, the fetcher that has waited longest gets it.
-        let due = std::mem::take(&mut self.due).into_iter();
-        let order = due.filter_map(|key| Some((self.by_key.get(&key)?.polled_at, key)));
-        for (_, key) in order.collect::<BTreeSet<_>>() {
-            if let Some((request, link)) = self.next_poll(key, partitions, memory, cx) {
+        // If memory is short, the session that has waited longest gets it.
+        let mut order = BTreeSet::new();
+        for key in std::mem::take(&mut self.due) {
+            if let Some(FetcherState { sessions, .. }) = self.by_key.get_mut(&key) {
+                sessions.regroup(partitions, cx);
+                order.extend(
+                    sessions
+                        .ready()
+                        .map(|(polled_at, session)| (polled_at, key, session)),
+                );
+            }
+        }
+        for (_, key, session) in order {
+            if let Some((request, link)) = self.next_poll(key, session, partitions, memory, cx) {
                 request.send(key, link, partitions, memory, cx, effects);
             }
         }
@@ -300,58 +307,34 @@ impl Fetchers {
         }
     }
 
-    /// Builds the long poll for the partitions that are caught up.
+    /// Builds the long poll of a session, if there is memory for its response.
     fn next_poll(
         &mut self,
         key: FetcherKey,
+        session: Session,
         partitions: &Partitions,
         memory: &Memory,
         cx: &Context,
     ) -> Option<(Request, FetchConnection)> {
-        let config = cx.parts.config.fetch;
         let rivals = self
             .by_key
             .keys()
             .filter(|other| other.destination == key.destination);
-        let bytes = memory.poll_bytes() / rivals.count().max(1);
-        let (max_bytes, partition_bytes) = config.sizes(self.rate_limit.request_bytes(bytes));
+        let share = memory.poll_bytes() / rivals.count().max(1);
+        let busy_bytes = self.rate_limit.request_bytes(share);
+        let (max_bytes, _) = cx
+            .parts
+            .config
+            .fetch
+            .sizes(response_bytes(session, busy_bytes));
 
         // If memory is short, the fetcher is woken again by the next acknowledgement from the
         // destination broker, or by the next timer tick.
         if !memory.has_room_for_poll(key.destination, max_bytes) {
             return None;
         }
-        let state = self
-            .by_key
-            .get_mut(&key)
-            .filter(|state| state.fetcher.is_some())?;
-
-        let mut request = Request {
-            members: Vec::new(),
-            max_bytes,
-            reserved_bytes: max_bytes,
-            partition_bytes,
-            min_bytes: config.min_bytes,
-            max_wait: config.max_wait,
-        };
-        let members = state.members.iter().filter_map(|key| partitions.get(*key));
-        for partition in members.filter(|partition| may_fetch(partition, cx)) {
-            if partition.queue().bytes() >= partition_bytes || state.backlog.has(partition.key()) {
-                request.max_wait = request.max_wait.min(CROWDED_WAIT);
-            } else {
-                request.members.push(partition.key());
-            }
-        }
-
-        if request.members.is_empty() {
-            return None;
-        }
-        let link = FetchConnection {
-            lane: state.lane,
-            fetcher: state.fetcher.take()?,
-        };
-        state.polled_at = Instant::now();
-        Some((request, link))
+        let FetcherState { sessions, backlog } = self.by_key.get_mut(&key)?;
+        sessions.next_poll(session, busy_bytes, backlog, partitions, cx)
     }
 
     /// Takes back the connection of a request. Returns the response for [`Self::queue`], if there
@@ -367,7 +350,7 @@ impl Fetchers {
             key,
             lane,
             mut fetcher,
-            requested,
+            mut requested,
             took,
             outcome,
         } = end;
@@ -377,27 +360,44 @@ impl Fetchers {
         self.throttles.count(key.source, throttled, cx);
 
         let state = self.by_key.get_mut(&key)?;
-        state
-            .backlog
-            .measure(outcome.as_ref().ok(), fetcher.round_trip(), took);
+        let session = state.sessions.on_lane(lane);
+        // The duration of a quiet session's request says nothing about the network.
+        if !matches!(session, Some(Session::Quiet(_))) {
+            state
+                .backlog
+                .measure(outcome.as_ref().ok(), fetcher.round_trip(), took);
+        }
 
-        let is_poll = lane == state.lane;
         let received_bytes = fetcher.received_bytes();
-        if is_poll {
-            state.fetcher = Some(fetcher);
-        } else {
-            state.backlog.release(FetchConnection { lane, fetcher });
+        match session {
+            Some(session) => state.sessions.release(session, fetcher, &mut requested),
+            None => state.backlog.release(FetchConnection { lane, fetcher }),
         }
 
         match outcome {
             Ok(outcome) => {
                 metrics.fetch_requests.with_label_values(&[&*cx.name]).inc();
                 self.rate_limit.count(outcome.record_bytes);
-                note_contact(&outcome, &requested, took, partitions, cx, effects);
+
+                // The broker holds any other fetch for at most `max_wait`.
+                let is_throttled = !throttled.is_zero();
+                let ends_age = session
+                    .and_then(|session| {
+                        state
+                            .sessions
+                            .responded(session, &outcome, is_throttled, took)
+                    })
+                    .unwrap_or_else(|| took.saturating_sub(cx.parts.config.fetch.max_wait));
+                if is_from_source(&outcome, &requested) {
+                    cx.parts.source_contact.answered();
+                    state.sessions.share_contact(partitions, cx);
+                }
+                note_contact(&outcome, &requested, ends_age, partitions, effects);
+
                 Some(FetchedRecords {
                     key,
-                    is_poll,
-                    is_throttled: !throttled.is_zero(),
+                    is_poll: session.is_some(),
+                    is_throttled,
                     requested,
                     took,
                     frame_bytes: received_bytes.max(outcome.record_bytes),
@@ -414,8 +414,9 @@ impl Fetchers {
                 );
                 cx.parts.source.request_refresh();
                 effects.wake_in(request::RETRY_PAUSE, Timer::Fetch(key));
-                if !is_poll {
-                    state.backlog.leave(&requested);
+                match session {
+                    Some(session) => state.sessions.failed(session, cx),
+                    None => state.backlog.leave(&requested),
                 }
                 None
             }
@@ -476,7 +477,7 @@ impl Fetchers {
                     offset: requested.offset,
                     fetcher: key,
                 };
-                has_advanced |= records::take(
+                let has_records = records::take(
                     partition,
                     origin,
                     fetched,
@@ -485,6 +486,10 @@ impl Fetchers {
                     cx,
                     effects,
                 );
+                if has_records {
+                    partition.source_mut().received_records();
+                    has_advanced = true;
+                }
             }
         }
 
@@ -510,15 +515,24 @@ impl Fetchers {
     }
 }
 
-/// Updates the time of the last contact with the source, for the cluster and for each requested
-/// partition. A partition that is missing from the response counts as answered, because an
-/// incremental fetch response omits partitions without new data.
+/// A broker that rejects all partitions may belong to another cluster, so such a response does not
+/// show that the source is reachable. OFFSET_OUT_OF_RANGE does, because only the leader of a partition
+/// knows its offsets.
+fn is_from_source(outcome: &FetchOutcome, requested: &[Requested]) -> bool {
+    let unknown = outcome.partitions.iter().filter(|fetched| {
+        ![ErrorCode::NONE, ErrorCode::OFFSET_OUT_OF_RANGE].contains(&fetched.error_code)
+    });
+    unknown.count() < requested.len()
+}
+
+/// Updates the time of the last contact with the source for each requested partition. One that is
+/// missing from the response counts as answered, because an incremental fetch response omits
+/// partitions without new data. `ends_age` is the maximum age of the end offsets in the response.
 fn note_contact(
     outcome: &FetchOutcome,
     requested: &[Requested],
-    took: Duration,
+    ends_age: Duration,
     partitions: &mut Partitions,
-    cx: &Context,
     effects: &mut Effects,
 ) {
     let names_where = |condition: fn(&Fetched) -> bool| -> BTreeSet<&TopicPartition> {
@@ -529,26 +543,14 @@ fn note_contact(
         matching.map(|fetched| &fetched.partition).collect()
     };
 
-    // A broker that rejects all partitions may belong to another cluster, so such a response does
-    // not show that the source is reachable. OFFSET_OUT_OF_RANGE does, because only the leader of a
-    // partition knows its offsets.
-    let unknown = names_where(|fetched| {
-        ![ErrorCode::NONE, ErrorCode::OFFSET_OUT_OF_RANGE].contains(&fetched.error_code)
-    });
-    if unknown.len() < requested.len() {
-        cx.parts.source_contact.answered();
-    }
-
     let refused = names_where(|fetched| !fetched.error_code.is_none());
     let diverged = names_where(|fetched| fetched.diverging.is_some());
     let now = Instant::now();
-    // The broker holds a fetch for at most `max_wait`.
-    let delay = took.saturating_sub(cx.parts.config.fetch.max_wait);
     for entry in requested {
         if let Some(partition) = partitions.get_mut(entry.key)
             && !refused.contains(partition.name())
         {
-            partition.source_mut().fetched(now, delay);
+            partition.source_mut().fetched(now, ends_age);
             // The request carried the leader epoch of the last fetched record. A leader without
             // this record would have responded that the logs diverge. So even a newly elected
             // leader has now confirmed that it has the records, and appends may continue.
@@ -561,8 +563,8 @@ fn note_contact(
 
 #[cfg(test)]
 impl Fetchers {
-    /// The connection of a fetcher's long poll, and whether the poll is in flight.
+    /// The connection of a fetcher's busy session, and whether its long poll is in flight.
     pub(super) fn poll(&self, key: FetcherKey) -> (Lane, bool) {
-        (self.by_key[&key].lane, self.by_key[&key].fetcher.is_none())
+        self.by_key[&key].sessions.busy_poll()
     }
 }

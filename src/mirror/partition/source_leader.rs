@@ -21,8 +21,11 @@ pub(crate) struct SourceLeader {
     /// The partition is left out of the fetches for a moment.
     is_delayed: bool,
     /// When the source last responded about this partition, either to a fetch or to a request that
-    /// was sent while mirroring is being stopped.
+    /// was sent while mirroring is being stopped. In a quiet session, any response of the leader
+    /// counts.
     responded_at: Instant,
+    /// When a Fetch response last had records of the partition.
+    records_at: Option<Instant>,
     /// When the end offsets in the last Fetch response were current at the leader, that is, before
     /// any network delay.
     ends_at: Instant,
@@ -38,6 +41,7 @@ impl SourceLeader {
             unconfirmed_since: None,
             is_delayed: false,
             responded_at: Instant::now(),
+            records_at: None,
             ends_at: Instant::now(),
             listed_ends: None,
         }
@@ -113,6 +117,14 @@ impl SourceLeader {
         self.responded_at = now;
         self.ends_at = now.checked_sub(delay).unwrap_or(self.ends_at);
         self.listed_ends = None;
+    }
+
+    pub(crate) fn received_records(&mut self) {
+        self.records_at = Some(Instant::now());
+    }
+
+    pub(crate) fn since_record(&self, now: Instant) -> Option<Duration> {
+        self.records_at.map(|at| now.saturating_duration_since(at))
     }
 
     pub(super) fn listed_ends(&self) -> Option<SourceEnds> {

@@ -38,12 +38,15 @@ pub(crate) struct Partition {
     failed_disk: Option<i32>,
     /// The replicas before and after a pending reassignment.
     pub(super) reassignment: Option<(Vec<i32>, Vec<i32>)>,
+    /// The number of Fetch responses for which the partition was read.
+    pub(crate) fetches: u64,
 }
 
 impl Partition {
     pub(super) fn new(replicas: Vec<i32>, electorate: &Electorate) -> Self {
         let mut partition = Self {
             log: Log::default(),
+            fetches: 0,
             other_logs: BTreeMap::new(),
             leader: NO_LEADER,
             epoch: LeaderEpoch::NONE,

@@ -169,6 +169,12 @@ impl State {
     fn fetched(&mut self, broker: i32, request: &FetchRequest) -> FetchResponse {
         let responses = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|requested| {
+                if let Ok(name) = self.name_of(&topic.topic, topic.topic_id)
+                    && let Ok(partition) = self.partition(&name, requested.partition)
+                {
+                    partition.fetches += 1;
+                }
+
                 let data = self.read(broker, request, topic, requested);
                 data.unwrap_or_else(|error_code| PartitionData {
                     partition_index: requested.partition,

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use truemirror_coordinator::{InMemory, RequestScript, Upstream};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::throughput::fetch_sessions::SessionRules;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Topics};
@@ -70,6 +71,13 @@ impl Process {
         let (membership, group) = GroupHandle::alone(Duration::from_secs(36_000));
         let metrics = Metrics::new("0").unwrap();
 
+        // With these rules, partitions often move between the sessions, if they have a neighbour.
+        let fetch_sessions = SessionRules {
+            busy_time: Duration::from_millis([0, 200, 3_000][rng.random_range(0..3)]),
+            min_partitions: 2,
+            ..SessionRules::default()
+        };
+
         let reached = Arc::clone(states);
         let handle = states.topic.handle(metrics.clone(), move || {
             reached.request.notify_waiters();
@@ -91,6 +99,7 @@ impl Process {
         };
         let count = 1 + i32::try_from(source.state().neighbours().count()).unwrap();
         let (mut parts, channels) = parts(clusters, count, handle, group.clone(), metrics);
+        parts.fetch_sessions = fetch_sessions;
         if let Some(threshold) = threshold {
             parts.config.fill.threshold = threshold;
         }

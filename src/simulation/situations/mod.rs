@@ -30,6 +30,7 @@ mod masks;
 mod migration;
 mod misplaced;
 mod moved_configs;
+mod quiet_partitions;
 mod readiness;
 mod short_moves;
 mod stage;
