@@ -14,6 +14,7 @@ from groups import wait_for_commit
 from processes import DEADLINE, HERE, checked, cpu_seconds, say, wait_until
 from profiles import seconds_until
 from protocol import Client, small_batch, text
+from trickle import Reader, Trickle
 
 # The partitions of a topic, and the topics of a group.
 WIDTH = 3
@@ -22,6 +23,10 @@ TOPICS_AT_ONCE = 200
 STATUS_CALLS = 7
 # The work of a start has ended after this time.
 SETTLE_SECONDS = 15
+# How many partitions get records, in each measurement of a turn.
+BUSY_PARTITIONS = [0, 1, 60]
+# A partition that has become busy has its place in the fetches after this time.
+WARM_UP_SECONDS = 3
 NO_MIRROR = "no mirror"
 HELD = {"cleanup.policy": "delete", "compression.type": "producer", "max.message.bytes": "1048588",
         "message.timestamp.after.max.ms": str(2**63 - 1), "message.timestamp.before.max.ms": str(2**63 - 1),
@@ -91,47 +96,57 @@ def timed_command(pair: Pair, name: str, *words: str) -> tuple[list[str], float]
 
 
 @dataclass
-class IdleTurn:
+class Cost:
     """The CPU times are shares of a core."""
 
-    copier: float = 0
-    source: float = 0
-    destination: float = 0
-    status_seconds: float = 0
+    copier: float
+    source: float
+    destination: float
+    added_latency: float
 
 
-def median_by_field(runs: list[IdleTurn]) -> IdleTurn:
+def median_by_field(runs: list[Cost]) -> Cost:
     fields = zip(*map(astuple, runs), strict=True)
-    return IdleTurn(*map(statistics.median, fields))
+    return Cost(*map(statistics.median, fields))
 
 
-def measure_idle(pair: Pair, name: str, pid: int | None) -> IdleTurn:
+def measure_cost(pair: Pair, name: str, pid: int | None, busy_topics: list[str]) -> Cost:
     def own_seconds() -> float:
         return float(cpu_seconds(pid)) if pid else 0
 
-    time.sleep(SETTLE_SECONDS)
+    trickle = None
+    if busy_topics:
+        prefix = "peer." if name == "mm2" else ""
+        copy = Reader(pair.destination.ports[0], prefix + busy_topics[0]) if pid else None
+        trickle = Trickle(pair.source.ports[0], busy_topics, copy)
+        time.sleep(WARM_UP_SECONDS)
+
     meters = LoadMeter(pair.source), LoadMeter(pair.destination)
     own_before = own_seconds()
     time.sleep(pair.options.seconds)
     own_share = (own_seconds() - own_before) / pair.options.seconds
     source, destination = (meter.end() for meter in meters)
+    latency = trickle.end() if trickle else 0
 
-    say(f"{name}, of a core: copier {own_share:.1%}, source {source.share_of_core:.1%}, destination {destination.share_of_core:.1%}")
+    say(f"{name}, {len(busy_topics)} busy, of a core: copier {own_share:.1%}, source {source.share_of_core:.1%}, "
+        f"destination {destination.share_of_core:.1%}; added latency {latency * 1000:.1f} ms")
     say(f"  source: {source.by_api()}\n  destination: {destination.by_api()}")
-    return IdleTurn(own_share, source.share_of_core, destination.share_of_core)
+    return Cost(own_share, source.share_of_core, destination.share_of_core, latency)
 
 
-def idle_turn(pair: Pair, name: str, topics: list[str]) -> IdleTurn:
-    """Restarts a copier that has copied everything before."""
+def take_turn(pair: Pair, name: str, topics: list[str]) -> dict[int, Cost]:
+    """Restarts a copier that has copied the topics before. Returns its costs by the number of busy partitions."""
     if name == NO_MIRROR:
-        return measure_idle(pair, name, None)
+        return {busy: measure_cost(pair, name, None, topics[:busy]) for busy in BUSY_PARTITIONS}
 
     process = start_copier(pair, name, topics)
-    turn = measure_idle(pair, name, process.pid)
+    time.sleep(SETTLE_SECONDS)
+    costs = {busy: measure_cost(pair, name, process.pid, topics[:busy]) for busy in BUSY_PARTITIONS}
     if name != "mm2":
-        turn.status_seconds = statistics.median(timed_command(pair, name, "status")[1] for _ in range(STATUS_CALLS))
+        seconds = statistics.median(timed_command(pair, name, "status")[1] for _ in range(STATUS_CALLS))
+        say(f"{name}: status takes {seconds:.2f} s")
     pair.stop(name, process)
-    return turn
+    return costs
 
 
 def start_copier(pair: Pair, name: str, topics: list[str]) -> Popen[bytes]:
@@ -155,6 +170,7 @@ def start_copier(pair: Pair, name: str, topics: list[str]) -> Popen[bytes]:
 def idle_groups(options: Namespace, directory: Path) -> None:
     """The copiers take turns. Each is measured after a restart, so none of them has the work of the first start."""
     pair, topics = Pair(options, directory), topic_names(options.partitions)
+    pair.peer.settings |= {"linger.ms": "0"}
     pair.peer.more_lines = (HERE / "mm2-idle.properties").read_text()
     create_topics_and_groups(pair, topics)
 
@@ -164,19 +180,23 @@ def idle_groups(options: Namespace, directory: Path) -> None:
             wait_for_groups(pair, topics)
         pair.stop(name, process)
 
-    turns: dict[str, list[IdleTurn]] = {name: [] for name in [NO_MIRROR, *options.only]}
+    turns: dict[str, list[dict[int, Cost]]] = {name: [] for name in [NO_MIRROR, *options.only]}
     for name in list(turns) * options.runs:
-        turns[name].append(idle_turn(pair, name, topics))
+        turns[name].append(take_turn(pair, name, topics))
 
-    medians = {name: median_by_field(runs) for name, runs in turns.items()}
+    for busy in BUSY_PARTITIONS:
+        say(f"{busy} busy partitions, medians of {options.runs} runs:")
+        report({name: median_by_field([costs[busy] for costs in runs]) for name, runs in turns.items()})
+
+
+def report(medians: dict[str, Cost]) -> None:
     alone = medians.pop(NO_MIRROR)
-    say(f"medians of {options.runs} runs. Without a mirror, the source takes {alone.source:.1%} of a core, and the destination {alone.destination:.1%}")
-    for name, turn in medians.items():
-        status = f"; status takes {turn.status_seconds:.2f} s" if turn.status_seconds else ""
-        say(f"{name} takes {turn.copier:.1%}, and adds {turn.source - alone.source:.1%} to the source and "
-            f"{turn.destination - alone.destination:.1%} to the destination{status}")
+    say(f"  without a mirror, the source takes {alone.source:.1%} of a core, and the destination {alone.destination:.1%}")
+    for name, cost in medians.items():
+        say(f"  {name} takes {cost.copier:.1%}, and adds {cost.source - alone.source:.1%} to the source, "
+            f"{cost.destination - alone.destination:.1%} to the destination, and {cost.added_latency * 1000:.1f} ms of latency")
 
     ours = medians.pop("truemirror")
     for name, other in medians.items():
         added = (ours.source - alone.source) / (other.source - alone.source)
-        say(f"truemirror / {name}: CPU time added to the source {added:.2f}, own CPU time {ours.copier / other.copier:.2f}")
+        say(f"  truemirror / {name}: CPU time added to the source {added:.2f}, own CPU time {ours.copier / other.copier:.2f}")
