@@ -116,7 +116,9 @@ async fn a_failover_copies_from_a_source_that_just_returned_and_counts_the_missi
     ] {
         let found = read_all(&destination.direct_bootstrap(), topic, "read_committed").await;
         assert_eq!(found.len(), copied, "{topic}");
-        let warned = daemon.log_lines_with(&["WARN", "stopping", topic]);
+        let mut warned = daemon.log_lines_with(&["WARN", "stopping", topic]);
+        // That command came before the source counted as down, so it also waited for new partitions.
+        warned.retain(|line| topic != dead || !line.contains("new source partitions"));
         assert_eq!(warned.len(), usize::from(missing.is_some()), "{warned:#?}");
         if let Some(missing) = missing {
             let fields = format!("partition=0 mirrored_end_offset=10 missing_offsets={missing}");

@@ -145,6 +145,10 @@ async fn fail_over(
     let mut page = Page::read("docs/runbook/source-down.md");
     east.go_down();
 
+    // The source counts as down after 10 s, and the time of the loss includes 30 s more.
+    let is_down = "(truemirror status || true) | grep -E 'from the last (4[2-9]|[5-9][0-9]) s'";
+    terminal.wait_for(is_down).await;
+
     let status = page.step("status");
     terminal
         .repeat(&status, NOT_READY, "east is unreachable")
