@@ -2,11 +2,13 @@
 //! on). The real binary runs against scripted fakes of the daemon's *listener*, the port that
 //! accepts these commands, so neither a broker nor a daemon is needed.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use regex::RegexSet;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
@@ -15,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use truemirror_config::Limits;
+use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::BrokerId;
 use truemirror_metrics::Metrics;
 use truemirror_server::{ListenerOptions, ListenerSecurity, Service, serve};
@@ -74,6 +77,27 @@ impl Scripted {
         Ok(names.into_iter().map(result).collect())
     }
 
+    /// Adds the topics that the patterns of a stop select, as the daemon does.
+    fn with_matching_topics(
+        &self,
+        request: &StopMirrorTopicsRequest,
+        mut names: BTreeSet<Arc<str>>,
+    ) -> Vec<Arc<str>> {
+        let whole_names = request.patterns.iter().map(|text| format!("^(?:{text})$"));
+        let patterns = RegexSet::new(whole_names).unwrap();
+
+        let script = self.0.lock().unwrap();
+        let mirrors = script.describe.mirrors.iter();
+        let mirror = mirrors.filter(|mirror| mirror.mirror_name == request.mirror_name);
+        for topic in mirror.flat_map(|mirror| &mirror.topics) {
+            let is_stopped = topic.desired_state == PartitionState::Stopped.number();
+            if !is_stopped && patterns.is_match(&topic.topic_name) {
+                names.insert(Arc::clone(&topic.topic_name));
+            }
+        }
+        Vec::from_iter(names)
+    }
+
     pub(super) fn has_only_dry_runs(&self) -> bool {
         self.asked().iter().all(|one| one.contains("dry_run: true"))
     }
@@ -84,9 +108,10 @@ impl Scripted {
 }
 
 macro_rules! changes {
-    ($($method:ident: $request:ident => $response:ident $(with $field:ident)?;)+) => {$(
+    ($($method:ident: $request:ident => $response:ident $(with $field:ident, $select:ident)?;)+) => {$(
         async fn $method(&self, request: $request) -> $response {
             let names = request.topics.iter().map(|topic| Arc::clone(&topic.topic_name)).collect();
+            $(let names = self.$select(&request, names);)?
             if &*request.mirror_name == "nobody" {
                 return $response::refused(ErrorCode::UNKNOWN_CLUSTER_MIRROR, None);
             }
@@ -112,7 +137,7 @@ macro_rules! changes {
 impl Service for Scripted {
     changes! {
         start_mirror_topics: StartMirrorTopicsRequest => StartMirrorTopicsResponse;
-        stop_mirror_topics: StopMirrorTopicsRequest => StopMirrorTopicsResponse with switch;
+        stop_mirror_topics: StopMirrorTopicsRequest => StopMirrorTopicsResponse with switch, with_matching_topics;
         pause_mirror_topics: PauseMirrorTopicsRequest => PauseMirrorTopicsResponse;
         resume_mirror_topics: ResumeMirrorTopicsRequest => ResumeMirrorTopicsResponse;
         recover_mirror_topics: RecoverMirrorTopicsRequest => RecoverMirrorTopicsResponse;
