@@ -83,9 +83,14 @@ impl View {
         let names = mirrors
             .iter()
             .map(|mirror| mirror.configured.name.to_string());
+        let mirrors = join_all(inspections).await.concat();
+
+        // A process that is cut off from its group has not heard that another one has taken over.
+        let has_lease = self.group.lease().may_decide();
+        let coordinates = names.filter(|name| has_lease && self.states.coordinates(name));
         Report {
-            mirrors: join_all(inspections).await.concat(),
-            coordinates: names.filter(|name| self.states.coordinates(name)).collect(),
+            mirrors,
+            coordinates: coordinates.collect(),
             is_impaired: self.is_impaired(),
             is_loading,
             peers: self
