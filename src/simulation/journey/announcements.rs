@@ -16,7 +16,7 @@ pub(super) struct Announcements {
     certain: BTreeSet<(Arc<str>, RecordRemoval)>,
     /// A command has said that it could not compare some logs.
     has_unknown: bool,
-    /// The topics for which the last command has said that its approval is missing or uncertain.
+    /// The topics whose approval is missing, uncertain or outdated.
     unapproved: BTreeSet<Arc<str>>,
 }
 
@@ -78,6 +78,11 @@ impl Announcements {
         } else {
             self.unapproved.insert(topic.into());
         }
+    }
+
+    /// Takes note that the records to remove have changed since any preview of the topic.
+    pub(super) fn add_outdated(&mut self, topic: &str) {
+        self.unapproved.insert(topic.into());
     }
 
     pub(super) fn needs_recover(&self, topic: &str) -> bool {

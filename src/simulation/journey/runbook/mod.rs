@@ -25,6 +25,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 use truemirror_cli::operate::OperateError;
+use truemirror_domain::types::TopicPartition;
 
 use super::announcements::Announcements;
 use super::applications::Numbers;
@@ -364,8 +365,24 @@ impl<'w> Operator<'w> {
     /// only if it cannot tell which cluster is active for a topic.
     async fn await_mirroring(&self, mirror: &Mirror, announced: &mut Announcements) {
         let partitions = self.world.applications.borrow().partitions();
+        let source = mirror.borrow().source.clone();
+        let start_of = |partition: &TopicPartition| {
+            let mut state = source.state();
+            let stored = state.partition(&partition.topic, partition.partition);
+            stored.map_or(0, |stored| stored.log.start())
+        };
+        let first_starts: Vec<_> = partitions.iter().map(start_of).collect();
+
         self.repeat_until_ok(async || {
             let rows = self.describe(mirror).await;
+            // Records that the source has deleted meanwhile now exist only on the destination, and
+            // no earlier preview has shown them.
+            for (partition, first_start) in partitions.iter().zip(&first_starts) {
+                if start_of(partition) > *first_start {
+                    announced.add_outdated(&partition.topic);
+                }
+            }
+
             let is_stopped = |row: &Value| {
                 row["desiredState"] == "STOPPED" || reason(row).contains("has stopped this topic")
             };
