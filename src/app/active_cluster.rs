@@ -9,10 +9,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::timeout;
 use truemirror_coordinator::Pairing;
-use truemirror_domain::failback::active::SiteFacts;
+use truemirror_domain::failback::active::{Answer, SiteFacts, Unknown};
 use truemirror_domain::failback::planner::{Plan, plan};
+use truemirror_domain::failback::polls::Poll;
 use truemirror_domain::failback::snapshot::Direction;
-use truemirror_domain::side::BySide;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::topics::read_only::rule;
 use truemirror_http::ActiveSource;
@@ -27,22 +28,23 @@ const ACL_TIMEOUT: Duration = Duration::from_secs(1);
 type Topics = BTreeSet<Arc<str>>;
 
 pub(crate) fn source(view: View) -> ActiveSource {
-    Arc::new(move |topic| {
+    Arc::new(move |poll| {
         let view = view.clone();
         let json = async move {
-            let report = report(&view, topic.as_deref()).await;
+            let report = report(&view, poll).await;
             serde_json::to_vec(&report).unwrap_or_default()
         };
         json.boxed()
     })
 }
 
-async fn report(view: &View, topic: Option<&str>) -> ActiveReport {
+async fn report(view: &View, poll: Poll) -> ActiveReport {
+    let topic = poll.topic.as_deref();
     let mirrors = view.mirrors();
     let mut pairs = mirrors.iter().filter_map(|mirror| {
         let pairing = view.states.pairing(&mirror.configured.name)?;
         let has_topic = topic.is_none_or(|topic| pairing.selects(topic));
-        has_topic.then_some((&mirror.lister.context, pairing))
+        has_topic.then_some((mirror, pairing))
     });
 
     match (pairs.next(), pairs.next()) {
@@ -56,18 +58,25 @@ async fn report(view: &View, topic: Option<&str>) -> ActiveReport {
         (Some(_), None) if !view.states.model().is_loaded() => {
             ActiveReport::unknown("this process is still reading its state topic")
         }
-        (Some((context, pairing)), None) => {
-            report_of_pair(context, &pairing, view.started_ms, topic).await
+        (Some((mirror, pairing)), None) => {
+            let answer = answer(&mirror.lister.context, &pairing, view.started_ms, topic).await;
+            mirror.followers.record(poll, &answer);
+
+            let cluster_names = BySide {
+                source: pairing.names.source.as_str(),
+                destination: pairing.names.destination.as_str(),
+            };
+            ActiveReport::new(answer, cluster_names)
         }
     }
 }
 
-async fn report_of_pair(
+async fn answer(
     context: &MirrorContext,
     pairing: &Pairing,
     started_ms: i64,
     topic: Option<&str>,
-) -> ActiveReport {
+) -> Result<Answer<Side>, Unknown> {
     let names = &pairing.names;
     let snapshot = pairing.snapshot();
     let plan = plan(&snapshot);
@@ -89,11 +98,7 @@ async fn report_of_pair(
             destination: &fenced_here,
         },
     };
-    let cluster_names = BySide {
-        source: names.source.as_str(),
-        destination: names.destination.as_str(),
-    };
-    ActiveReport::new(facts.answer(topic), cluster_names)
+    facts.answer(topic)
 }
 
 fn switching(context: &MirrorContext) -> Topics {

@@ -19,7 +19,7 @@ use truemirror_domain::side::Side;
 use truemirror_domain::types::BrokerId;
 use truemirror_host::random::random;
 use truemirror_host::{self as host, host_name, wall_clock_ms};
-use truemirror_http::StatusSource;
+use truemirror_http::{ActiveSource, StatusSource};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::membership::{
     GroupHandle, GroupMember, GroupOptions, Identity, StateTopicName, Wanted,
@@ -30,6 +30,7 @@ use truemirror_metrics::Metrics;
 use truemirror_server::{self as server, ListenerOptions};
 use truemirror_wire::member_page::MemberPage;
 
+use crate::active_cluster;
 use crate::connections::{listener_security, new_cluster, secured};
 use crate::error::AppError;
 use crate::mirror_tasks::ProcessParts;
@@ -56,6 +57,11 @@ pub struct Daemon {
 }
 
 impl Daemon {
+    /// Answers the polls of `/api/v1/active`.
+    pub fn active_source(&self) -> ActiveSource {
+        active_cluster::source(self.view.clone())
+    }
+
     #[truemirror_host::boxed]
     pub async fn start(config: &Config, metrics: &Metrics) -> Result<Self, AppError> {
         let addr = config.listener.bind;

@@ -5,8 +5,10 @@ mod active_cluster;
 mod connections;
 mod daemon;
 mod error;
+mod followers;
 mod mirror_tasks;
 mod mirrors;
+mod other_processes;
 mod owners;
 mod page_verdicts;
 mod probes;
@@ -137,7 +139,7 @@ fn http_sources(daemon: &Daemon, metrics: &Metrics) -> http::Sources {
         state_error: Some(daemon.state_error.clone()),
         applications: Some(page_verdicts::applications_source(daemon.view.clone())),
         verdicts: Some(page_verdicts::source(daemon.view.clone())),
-        active: Some(active_cluster::source(daemon.view.clone())),
+        active: Some(daemon.active_source()),
     }
 }
 

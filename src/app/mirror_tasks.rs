@@ -52,6 +52,8 @@ use truemirror_takeover::Takeover;
 
 use crate::connections::{new_cluster, secured};
 use crate::error::AppError;
+use crate::followers::Followers;
+use crate::other_processes::OtherProcesses;
 use crate::owners::Owners;
 use crate::view::MirrorView;
 
@@ -321,16 +323,19 @@ impl MirrorBuilder<'_> {
         };
         let forecaster =
             Forecaster::new(lister.clone(), self.copied_groups(), mirror.fetch.max_wait);
-        let owners = Owners {
-            mirror: Arc::clone(&context.mirror),
-            observer,
-            sidecar_id: Arc::clone(&self.process.sidecar_id),
+        let others = OtherProcesses {
+            own_id: Arc::clone(&self.process.sidecar_id),
             group: self.process.group.clone(),
             peers: Arc::clone(&self.process.inspections),
         };
 
         MirrorView {
-            owners,
+            followers: Followers::new(Arc::clone(&context.mirror), others.clone()),
+            owners: Owners {
+                mirror: Arc::clone(&context.mirror),
+                observer,
+                others,
+            },
             topics: context.topics.clone(),
             status,
             configured: ConfiguredMirror {
@@ -377,6 +382,8 @@ impl MirrorBuilder<'_> {
             let filter = mirror.topics.filter.clone();
             jobs.push(selection_note::run(context.clone(), filter));
             if mirror.policy.shared_address {
+                let followers = view.followers.clone();
+                jobs.push(followers.watch(context.clone(), Arc::clone(&pairing)));
                 jobs.push(producer_ids::run(context.clone(), pairing));
             }
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use truemirror_coordinator::TopicSelector;
+use truemirror_domain::failback::polls::SitePolls;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::failover::outside_positions::Signs;
@@ -27,8 +28,8 @@ use truemirror_sync::access::left_fences;
 use truemirror_sync::jobs::Jobs;
 use truemirror_sync::topics::waiting_consumers;
 use truemirror_wire::mirror_rpc::{
-    DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest, EpochForecast,
-    MirrorMember, MirrorRemovals, RemovalQuery,
+    DescribeCopiesRequest, DescribeCopiesResponse, DescribeFollowersRequest,
+    DescribeReadinessRequest, EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery,
 };
 use truemirror_wire::switch_record::SwitchResult;
 
@@ -158,6 +159,17 @@ impl Sources for View {
                 None => Observations::new(),
             };
             DescribeCopiesResponse::of(observations, refresh_interval)
+        })
+    }
+
+    fn polls(&self, request: DescribeFollowersRequest) -> BoxFuture<'static, SitePolls> {
+        let followers = self.mirror(&request.mirror_name).map(|view| view.followers);
+        Box::pin(async move {
+            match followers {
+                Some(followers) if request.is_forwarded => followers.own_polls(),
+                Some(followers) => followers.site_polls().await,
+                None => SitePolls::default(),
+            }
         })
     }
 

@@ -39,6 +39,7 @@ use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::jobs::Jobs;
 use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 
+use crate::followers::Followers;
 use crate::owners::Owners;
 
 /// The timeout for connecting to another process, and for its response. The status page is blocked
@@ -63,6 +64,7 @@ pub(super) struct MirrorView {
     pub(super) switcher: Switcher,
     pub(super) inspector: Arc<Inspector>,
     pub(super) owners: Owners,
+    pub(super) followers: Followers,
 }
 
 impl MirrorView {

@@ -18,6 +18,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 use truemirror_config::is_topic_name;
+use truemirror_domain::failback::follower::APPLIED_GENERATION_HEADER;
+use truemirror_domain::failback::polls::{Applied, Poll};
 
 use super::access::BearerToken;
 use super::history::History;
@@ -127,7 +129,7 @@ impl Endpoint {
                 let json = report.unwrap_or(Bytes::from_static(b"[]"));
                 self.json(headers, move || Ok(json.into())).await
             }
-            "/api/v1/active" => self.active(uri.query()).await,
+            "/api/v1/active" => self.active(uri.query(), headers).await,
             "/api/v1/history" => {
                 let history = Arc::clone(&self.history);
                 self.json(headers, move || history.encode(Instant::now()))
@@ -137,7 +139,7 @@ impl Endpoint {
         }
     }
 
-    async fn active(&self, query: Option<&str>) -> Response<Full<Bytes>> {
+    async fn active(&self, query: Option<&str>, headers: &HeaderMap) -> Response<Full<Bytes>> {
         let Some(source) = &self.sources.active else {
             return not_found();
         };
@@ -146,17 +148,23 @@ impl Endpoint {
         // percent-encoding.
         let topic = match query.map(|query| query.strip_prefix("topic=")) {
             None => None,
-            Some(Some(name)) if is_topic_name(name) => Some(name.to_owned()),
+            Some(Some(name)) if is_topic_name(name) => Some(name.into()),
             Some(_) => {
                 let message = "the only parameter is topic, with the name of one topic\n";
                 return text(StatusCode::BAD_REQUEST, message);
             }
         };
-        respond(
-            StatusCode::OK,
-            "application/json",
-            source(topic).await.into(),
-        )
+
+        // A header that cannot be read must not keep a follower from its answer.
+        let stated = headers.get(APPLIED_GENERATION_HEADER);
+        let applied = match stated.and_then(|value| value.to_str().ok()) {
+            Some("none") => Applied::Nothing,
+            Some(text) => text.parse().map_or(Applied::Unstated, Applied::Generation),
+            None => Applied::Unstated,
+        };
+
+        let json = source(Poll { topic, applied }).await;
+        respond(StatusCode::OK, "application/json", json.into())
     }
 
     async fn metrics(&self) -> Response<Full<Bytes>> {

@@ -266,8 +266,8 @@ mod tests {
             state_error: None,
             verdicts: None,
             applications: None,
-            active: Some(Arc::new(|topic| {
-                Box::pin(async move { serde_json::to_vec(&topic).unwrap() })
+            active: Some(Arc::new(|poll| {
+                Box::pin(async move { serde_json::to_vec(&poll.topic.as_deref()).unwrap() })
             })),
         };
         let mut task = JoinSet::new();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use tokio::sync::watch;
+use truemirror_domain::failback::polls::Poll;
 use truemirror_domain::status::Status;
 use truemirror_metrics::Metrics;
 
@@ -30,7 +31,7 @@ pub type ReportSource = Arc<dyn Fn() -> BoxFuture<'static, Vec<u8>> + Send + Syn
 
 /// Returns the active cluster of a topic, or of all topics, as JSON. Must end within a second or
 /// two.
-pub type ActiveSource = Arc<dyn Fn(Option<String>) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
+pub type ActiveSource = Arc<dyn Fn(Poll) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
 /// Whether the process can do its own work. An unreachable source does not matter here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

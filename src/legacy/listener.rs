@@ -114,6 +114,7 @@ impl Service for MirrorService {
         describe_stops: rpc::DescribeStopsRequest => rpc::DescribeStopsResponse;
         describe_copies: rpc::DescribeCopiesRequest => rpc::DescribeCopiesResponse;
         describe_signs: rpc::DescribeSignsRequest => rpc::DescribeSignsResponse;
+        describe_followers: rpc::DescribeFollowersRequest => rpc::DescribeFollowersResponse;
         permit_repairs: rpc::PermitRepairsRequest => rpc::PermitRepairsResponse;
         finish_mirror: rpc::FinishMirrorRequest => rpc::FinishMirrorResponse;
         describe_applications: rpc::DescribeApplicationsRequest => rpc::DescribeApplicationsResponse;

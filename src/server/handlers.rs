@@ -15,9 +15,10 @@ use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeApplicationsRequest,
     DescribeApplicationsResponse, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
-    DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest,
-    DescribeReadinessResponse, DescribeSignsRequest, DescribeSignsResponse, DescribeStopsRequest,
-    DescribeStopsResponse, FinishMirrorRequest, FinishMirrorResponse, ListClusterMirrorsRequest,
+    DescribeCopiesRequest, DescribeCopiesResponse, DescribeFollowersRequest,
+    DescribeFollowersResponse, DescribeReadinessRequest, DescribeReadinessResponse,
+    DescribeSignsRequest, DescribeSignsResponse, DescribeStopsRequest, DescribeStopsResponse,
+    FinishMirrorRequest, FinishMirrorResponse, ListClusterMirrorsRequest,
     ListClusterMirrorsResponse, ListedMirror, MirrorResponse, PauseMirrorTopicsRequest,
     PauseMirrorTopicsResponse, PermitRepairsRequest, PermitRepairsResponse,
     ReadMirrorStatesRequest, ReadMirrorStatesResponse, ReadMirrorStatesTopicResult,
@@ -114,6 +115,16 @@ impl Service for MirrorService {
         match sources.and_then(|sources| sources.signs(&request.mirror_name)) {
             Some(signs) => DescribeSignsResponse::of(signs.await),
             None => DescribeSignsResponse::default(),
+        }
+    }
+
+    async fn describe_followers(
+        &self,
+        request: DescribeFollowersRequest,
+    ) -> DescribeFollowersResponse {
+        match &self.sources {
+            Some(sources) => DescribeFollowersResponse::of(sources.polls(request).await),
+            None => DescribeFollowersResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None),
         }
     }
 

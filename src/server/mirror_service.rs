@@ -12,6 +12,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use truemirror_config::TopicFilter;
 use truemirror_coordinator::{Handle, TopicSelector};
+use truemirror_domain::failback::polls::SitePolls;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::outside_positions::Signs;
 use truemirror_domain::failover::waiting_consumers::WaitingConsumers;
@@ -21,8 +22,8 @@ use truemirror_domain::status::Status;
 use truemirror_readiness::Report;
 use truemirror_readiness::finish::{FinishReport, FinishScope};
 use truemirror_wire::mirror_rpc::{
-    DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest, EpochForecast,
-    MirrorMember, MirrorRemovals, RemovalQuery,
+    DescribeCopiesRequest, DescribeCopiesResponse, DescribeFollowersRequest,
+    DescribeReadinessRequest, EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery,
 };
 use truemirror_wire::switch_record::SwitchResult;
 
@@ -65,6 +66,9 @@ pub trait Sources: Send + Sync {
         &self,
         request: DescribeCopiesRequest,
     ) -> BoxFuture<'static, DescribeCopiesResponse>;
+
+    /// Returns the recent polls of the followers of a mirror's shared address.
+    fn polls(&self, request: DescribeFollowersRequest) -> BoxFuture<'static, SitePolls>;
 
     /// Searches the destination for signs of applications that store their position outside Kafka.
     /// Takes at most a second; `None` if this process does not have the mirror.

@@ -7,9 +7,10 @@ use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
     DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeApplicationsRequest,
     DescribeApplicationsResponse, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
-    DescribeCopiesRequest, DescribeCopiesResponse, DescribeReadinessRequest,
-    DescribeReadinessResponse, DescribeSignsRequest, DescribeSignsResponse, DescribeStopsRequest,
-    DescribeStopsResponse, FinishMirrorRequest, FinishMirrorResponse, ListClusterMirrorsRequest,
+    DescribeCopiesRequest, DescribeCopiesResponse, DescribeFollowersRequest,
+    DescribeFollowersResponse, DescribeReadinessRequest, DescribeReadinessResponse,
+    DescribeSignsRequest, DescribeSignsResponse, DescribeStopsRequest, DescribeStopsResponse,
+    FinishMirrorRequest, FinishMirrorResponse, ListClusterMirrorsRequest,
     ListClusterMirrorsResponse, MirrorResponse, PauseMirrorTopicsRequest,
     PauseMirrorTopicsResponse, PermitRepairsRequest, PermitRepairsResponse,
     ReadMirrorStatesRequest, ReadMirrorStatesResponse, RecoverMirrorTopicsRequest,
@@ -90,6 +91,7 @@ services! {
         describe_stops: DescribeStopsRequest => DescribeStopsResponse;
         describe_copies: DescribeCopiesRequest => DescribeCopiesResponse;
         describe_signs: DescribeSignsRequest => DescribeSignsResponse;
+        describe_followers: DescribeFollowersRequest => DescribeFollowersResponse;
         permit_repairs: PermitRepairsRequest => PermitRepairsResponse;
         finish_mirror: FinishMirrorRequest => FinishMirrorResponse;
         describe_applications: DescribeApplicationsRequest => DescribeApplicationsResponse;

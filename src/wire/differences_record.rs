@@ -12,7 +12,7 @@ use truemirror_domain::state_topic::differences::{
 use crate::schema::wire_struct;
 
 /// The kinds by their stored numbers.
-const KINDS: [(i8, DifferenceKind); 22] = [
+const KINDS: [(i8, DifferenceKind); 24] = [
     (0, DifferenceKind::NoLeader),
     (1, DifferenceKind::LeaderUnresponsive),
     (2, DifferenceKind::Unreplicated),
@@ -35,6 +35,8 @@ const KINDS: [(i8, DifferenceKind); 22] = [
     (19, DifferenceKind::TopicFailed),
     (20, DifferenceKind::BatchLimit),
     (21, DifferenceKind::ProducerIds),
+    (22, DifferenceKind::FollowerMissing),
+    (23, DifferenceKind::FollowerBehind),
 ];
 
 wire_struct! {

@@ -106,6 +106,7 @@ untranslated! {
     mirror_rpc::DescribeApplicationsRequest,
     mirror_rpc::DescribeClusterMirrorsRequest,
     mirror_rpc::DescribeCopiesRequest,
+    mirror_rpc::DescribeFollowersRequest,
     mirror_rpc::DescribeReadinessRequest,
     mirror_rpc::DescribeSignsRequest,
     mirror_rpc::DescribeStopsRequest,

@@ -161,13 +161,10 @@ impl Clusters {
         }
     }
 
-    /// The last lines of a command whose topics are writable.
+    /// Tells the operator to move the clients, for a mirror without a shared address.
     pub(super) fn start_clients(&self) -> String {
         let destination = self.names().destination;
         let advice = self.restart_advice();
-        if self.has_shared_address() {
-            return format!("Clients follow the shared address to {destination}. {advice}\n");
-        }
         format!(
             "Start the clients that use these topics on {destination}. {advice}\n{}",
             self.address()

@@ -215,10 +215,9 @@ pub(super) fn done_text(
         )
     };
     format!(
-        "{}{roles}. {fence}\n{}{}",
+        "{}{roles}. {fence}\n{}",
         clusters.prefix(),
-        warnings(switch),
-        clusters.start_clients()
+        warnings(switch)
     )
 }
 

@@ -36,6 +36,7 @@ mod removals;
 mod roles;
 pub(crate) mod route;
 mod server;
+mod shared_address;
 mod show;
 mod split;
 pub(crate) mod status;

@@ -27,7 +27,7 @@ use super::stop_result::{Results, dead_source_warning};
 use super::target::Target;
 use super::topics::Resolved;
 use super::writable::WritableWait;
-use super::{epochs, findings};
+use super::{epochs, findings, shared_address};
 use crate::exit;
 
 /// The linked page covers the risks that truemirror cannot detect.
@@ -428,14 +428,21 @@ impl TopicCommand<'_> {
             print(&(to_json(&json) + "\n"))?;
         }
 
+        let moved = topics.iter().cloned().collect();
+        let clients_text =
+            || shared_address::clients_text(self.server, self.mirror, clusters, &moved);
         let (exit_code, last_lines) = if !is_writable {
             (exit::FAILED, String::new())
         } else if let Some(text) = results.missing_records_above(flags.limits.max_loss, names) {
             let advice = clusters.restart_advice();
             eprint(&format!("{}{text} {advice}\n", clusters.prefix()))?;
-            (exit::INCOMPLETE, clusters.address())
+            if clusters.has_shared_address() {
+                (exit::INCOMPLETE, clients_text().await)
+            } else {
+                (exit::INCOMPLETE, clusters.address())
+            }
         } else if has_failed_over {
-            (exit::DONE, format!("\n{}", clusters.start_clients()))
+            (exit::DONE, format!("\n{}", clients_text().await))
         } else {
             (exit::DONE, clusters.address())
         };

@@ -27,6 +27,7 @@ use super::epochs;
 use super::findings::{self, CLUSTER_TIMEOUT};
 use super::follow::{done_text, follow};
 use super::server::{OperateError, Server, ServerArgs, ensure_accepted};
+use super::shared_address::clients_text;
 use super::split;
 use super::target::Target;
 use super::writable::WritableWait;
@@ -209,10 +210,12 @@ impl SwitchCommand<'_> {
             } else {
                 ", and the"
             };
-            let movement = if self.clusters.has_shared_address() {
-                "follow the shared address".to_owned()
-            } else {
+            let movement = if !self.clusters.has_shared_address() {
                 format!("must be moved from {source}")
+            } else if verdict.staying > 0 {
+                format!("must be moved from {source}, unless they have a follower of their own")
+            } else {
+                "follow the shared address".to_owned()
             };
             eprint(&format!(
                 "The switch makes {destination} active{whose} clients {movement}.\n"
@@ -380,6 +383,9 @@ impl SwitchCommand<'_> {
             return Ok(false);
         };
         print(&done_text(self.clusters, &finished, verdict))?;
+
+        let moved = finished.topics.iter().cloned().collect();
+        print(&clients_text(self.server, self.mirror, self.clusters, &moved).await)?;
         self.has_moved_all(verdict, &finished.topics)
     }
 

@@ -162,7 +162,13 @@ impl ClusterComparison {
     pub fn covers(&self, subject: &Subject) -> bool {
         match &subject.topic {
             Some(topic) => self.topics.contains(topic),
-            None => !self.topics.is_empty() || subject.kind == DifferenceKind::TopicFailed,
+            None if !self.topics.is_empty() => true,
+            None => matches!(
+                subject.kind,
+                DifferenceKind::TopicFailed
+                    | DifferenceKind::FollowerMissing
+                    | DifferenceKind::FollowerBehind
+            ),
         }
     }
 

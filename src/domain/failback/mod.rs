@@ -11,6 +11,7 @@ pub mod history;
 pub mod pair_words;
 pub mod paired_acls;
 pub mod planner;
+pub mod polls;
 pub mod recreate;
 pub mod release;
 pub mod repair_guard;

@@ -135,6 +135,7 @@ codes! {
     BatchLimitLowered = "batch-limit-lowered",
     StricterBrokers = "stricter-brokers",
     ProducerIdsUnproved = "producer-ids-unproved",
+    NoFollower = "no-follower",
 }
 
 impl Code {

@@ -319,6 +319,7 @@ impl Code {
             Self::LateStart
             | Self::CommitsAhead
             | Self::UnconfirmedOffsets
+            | Self::NoFollower
             | Self::ProducerIdsUnproved => Rules {
                 in_failover: InFailover::Warns,
                 ..usual

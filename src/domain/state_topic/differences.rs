@@ -51,6 +51,10 @@ pub enum DifferenceKind {
     /// There is no proof that the standby hands out higher producer IDs than the active cluster has
     /// used.
     ProducerIds,
+    /// No follower of the shared address polls the standby's site.
+    FollowerMissing,
+    /// A follower keeps failing to point its address to the destination, which is active.
+    FollowerBehind,
 }
 
 /// What must be read to detect a difference.
@@ -86,6 +90,8 @@ impl DifferenceKind {
             | Self::UnmirroredInput
             | Self::TopicFailed
             | Self::BatchLimit
+            | Self::FollowerMissing
+            | Self::FollowerBehind
             | Self::ProducerIds => Area::Jobs,
         }
     }

@@ -127,6 +127,8 @@ fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> 
         | Kind::Acl
         | Kind::JobFailed
         | Kind::ProducerIds
+        | Kind::FollowerMissing
+        | Kind::FollowerBehind
         | Kind::UnmirroredInput => ActionNeeded,
     }
 }
@@ -221,6 +223,14 @@ fn text_of(facts: &MirrorFacts<'_>, alike: &DifferencesOfKind<'_>) -> String {
             "a producer that follows a move to {destination} may share its producer ID, and lose \
              acknowledged records"
         ),
+        Kind::FollowerMissing => format!(
+            "no follower polls the site of {destination}, so the shared address may not move in a \
+             switch, and cannot move in a failover"
+        ),
+        Kind::FollowerBehind => format!(
+            "{destination} is active, but a follower has failed for a minute to point its address \
+             there"
+        ),
         Kind::JobFailed | Kind::TopicFailed => return example.detail.to_owned(),
     };
 
@@ -312,6 +322,14 @@ fn remedy_of(
         Kind::ProducerIds => "truemirror advances the standby's IDs by itself. If you must move \
                               before this message ends, stop the producers first"
             .to_owned(),
+        Kind::FollowerMissing => format!(
+            "start truemirror follow with a --url for {destination}. If it is running, its log \
+             says why it cannot read that site"
+        ),
+        Kind::FollowerBehind => format!(
+            "read the cause in the log of truemirror follow. Until it is fixed, point the address \
+             to {destination} yourself"
+        ),
         Kind::JobFailed if is_failure_of(alike.example.0, JobName::Acls) => format!(
             "fix the reported cause; truemirror retries automatically\n\
              or manage the ACLs on {destination} yourself, and turn the sync off by removing \
@@ -402,5 +420,6 @@ const fn code_of(kind: Kind) -> Code {
         Kind::TopicFailed => Code::PartitionFailed,
         Kind::BatchLimit => Code::BatchLimitLowered,
         Kind::ProducerIds => Code::ProducerIdsUnproved,
+        Kind::FollowerMissing | Kind::FollowerBehind => Code::NoFollower,
     }
 }

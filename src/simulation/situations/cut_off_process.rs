@@ -9,7 +9,7 @@ use super::{play, play_with_brokers};
 use crate::kafka::{Configs, Kafka};
 use crate::network::{self, Cut};
 
-const SECOND_WEST: Host = Host {
+pub(super) const SECOND_WEST: Host = Host {
     file: "second-host.toml",
     site: Some("west"),
 };

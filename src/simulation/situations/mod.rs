@@ -21,6 +21,7 @@ mod failed_disk;
 mod failed_reads;
 mod failovers;
 mod fences;
+mod followers;
 mod kept_records;
 mod large_disaster;
 mod living_cluster;

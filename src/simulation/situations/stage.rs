@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -12,6 +13,7 @@ use truemirror_app::Daemon;
 use truemirror_config::Config;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::types::{Codec, TopicPartition};
+use truemirror_http::ActiveSource;
 use truemirror_metrics::Metrics;
 use truemirror_wire::encode::{BatchOptions, encode_batch};
 use truemirror_wire::records::Record;
@@ -53,6 +55,8 @@ pub(super) struct Stage {
     /// Dropping a process kills it.
     processes: BTreeMap<Host, JoinSet<()>>,
     metrics: BTreeMap<Host, Metrics>,
+    /// Each process sets its entry once it has started.
+    active_sources: BTreeMap<Host, Arc<OnceLock<ActiveSource>>>,
     step_began: Instant,
     transcripts: Transcripts,
 }
@@ -84,6 +88,7 @@ impl Stage {
             directory: tempfile::tempdir().unwrap(),
             processes: BTreeMap::new(),
             metrics: BTreeMap::new(),
+            active_sources: BTreeMap::new(),
             step_began: Instant::now(),
             transcripts: Transcripts::default(),
         }
@@ -128,19 +133,28 @@ impl Stage {
     }
 
     async fn spawn(&mut self, host: Host) {
+        self.active_sources.remove(&host);
         self.processes.remove(&host);
         tokio::task::yield_now().await;
         let config = Config::load(self.path_of(host).as_ref(), host.site);
         let config = config.unwrap_or_else(|errors| panic!("{errors}"));
         let metrics = Metrics::new("0").unwrap();
         self.metrics.insert(host, metrics.clone());
+        let active_source = Arc::new(OnceLock::new());
+        self.active_sources.insert(host, Arc::clone(&active_source));
 
         self.processes.entry(host).or_default().spawn(async move {
             network::place(tokio::task::id(), config.listener.bind.port());
             let mut daemon = Daemon::start(&config, &metrics).await.unwrap();
+            active_source.get_or_init(|| daemon.active_source());
             let ended = daemon.parts.join_next().await;
             panic!("the process of {host:?} has ended: {ended:?}");
         });
+    }
+
+    /// The handler of `/api/v1/active` in a running process.
+    pub(super) fn active_source(&self, host: Host) -> ActiveSource {
+        Arc::clone(self.active_sources[&host].get().unwrap())
     }
 
     /// Returns the value of the first series whose line starts with `name`.
@@ -166,6 +180,7 @@ impl Stage {
     /// Kills a process and returns at once, while the Kafka group of truemirror's processes still
     /// counts it as a member.
     pub(super) async fn kill_unnoticed(&mut self, host: Host) {
+        self.active_sources.remove(&host);
         self.processes.remove(&host).unwrap().shutdown().await;
     }
 

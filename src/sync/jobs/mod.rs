@@ -124,6 +124,12 @@ impl Jobs {
         self.last_reads().compared_producer_ids(warning);
     }
 
+    /// Stores the problems with the followers of the shared address.
+    #[doc(hidden)]
+    pub fn watched_followers(&self, problems: Vec<ClusterDifference>) {
+        self.last_reads().watched_followers(problems);
+    }
+
     /// Clears the error of a job that has no work now, and so has no round that could succeed.
     pub(crate) fn clear_error(&self, job: JobName) {
         self.last_reads().forget(job);

@@ -28,6 +28,8 @@ pub(crate) struct LastReads {
     final_configs: Option<Dated<Vec<ClusterDifference>>>,
     /// A warning that both clusters may hand out the same producer IDs.
     producer_ids: Option<ClusterDifference>,
+    /// The followers of the shared address that are missing or stuck.
+    followers: Vec<ClusterDifference>,
     /// True if something has changed that affects readiness. The truemirror processes at the other
     /// cluster should learn of it before the next regular readiness check.
     pub(super) has_readiness_change: bool,
@@ -100,6 +102,11 @@ impl LastReads {
         self.producer_ids = warning;
     }
 
+    pub(super) fn watched_followers(&mut self, problems: Vec<ClusterDifference>) {
+        self.has_readiness_change |= problems != self.followers;
+        self.followers = problems;
+    }
+
     pub(super) fn ended(&mut self, job: JobName, outcome: &Result<(), RoundError>) {
         let (cause, has_known_cause) = match outcome {
             Ok(()) => {
@@ -163,6 +170,7 @@ impl LastReads {
             .differences
             .extend(failures.chain(final_configs.flatten()).cloned());
         reads.differences.extend(self.producer_ids.clone());
+        reads.differences.extend(self.followers.iter().cloned());
 
         if let Some(groups) = &self.unequal_groups {
             reads.ages.insert(JobName::Groups, groups.at.elapsed());

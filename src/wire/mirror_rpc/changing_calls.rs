@@ -14,6 +14,7 @@ use super::failovers::{
     AbandonSourceRequest, BeginSwitchRequest, DescribeCopiesRequest, DescribeSignsRequest,
     DescribeStopsRequest,
 };
+use super::followers::DescribeFollowersRequest;
 use super::migration::DescribeApplicationsRequest;
 use super::migration::FinishMirrorRequest;
 use super::permits::PermitRepairsRequest;
@@ -94,6 +95,7 @@ pub trait MirrorRequest: Request {
 impl MirrorRequest for DescribeApplicationsRequest {}
 impl MirrorRequest for DescribeClusterMirrorsRequest {}
 impl MirrorRequest for DescribeCopiesRequest {}
+impl MirrorRequest for DescribeFollowersRequest {}
 impl MirrorRequest for DescribeReadinessRequest {}
 impl MirrorRequest for DescribeSignsRequest {}
 impl MirrorRequest for DescribeStopsRequest {}

@@ -12,6 +12,7 @@ mod changing_calls;
 mod commands;
 mod epochs;
 mod failovers;
+mod followers;
 mod migration;
 mod permits;
 mod readiness;
@@ -26,6 +27,7 @@ pub use self::changing_calls::*;
 pub use self::commands::*;
 pub use self::epochs::*;
 pub use self::failovers::*;
+pub use self::followers::*;
 pub use self::migration::*;
 pub use self::permits::*;
 pub use self::readiness::*;
@@ -97,6 +99,7 @@ mirror_responses! {
     DescribeStopsResponse
     DescribeCopiesResponse
     DescribeSignsResponse
+    DescribeFollowersResponse
     ReportCommandResponse
     PermitRepairsResponse
     DescribeApplicationsResponse FinishMirrorResponse

@@ -1,0 +1,44 @@
+//! Sends one request to all other truemirror processes of the site, for facts that each of them has
+//! only in memory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
+use truemirror_kafka::membership::GroupHandle;
+use truemirror_kafka::network::peer::{PeerError, Peers};
+use truemirror_wire::mirror_rpc::MirrorRequest;
+
+/// If a process takes longer to respond, it is left out.
+const PEER_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// A call that times out closes a connection that other requests share, so the call gets a longer
+/// timeout than its caller waits.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The other members of this process's group. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct OtherProcesses {
+    pub(super) own_id: Arc<str>,
+    pub(super) group: GroupHandle,
+    pub(super) peers: Arc<Peers>,
+}
+
+impl OtherProcesses {
+    /// Sends the request to all of them, and returns the outcomes that arrive in time.
+    pub(super) async fn ask<R: MirrorRequest>(
+        &self,
+        request: &R,
+    ) -> Vec<Result<R::Response, PeerError>> {
+        let members = self.group.membership().borrow().members.clone();
+        let mut calls = Vec::new();
+        for member in &members {
+            if member.sidecar_id != self.own_id {
+                let call = self.peers.call(&member.advertised, request, CALL_TIMEOUT);
+                calls.push(timeout(PEER_TIMEOUT, call));
+            }
+        }
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+}
