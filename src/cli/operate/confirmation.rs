@@ -69,15 +69,15 @@ impl TopicCommand<'_> {
             .filter(|topic| topic.error_code.is_none());
         let accepted: Vec<Arc<str>> = accepted.map(|topic| topic.name).collect();
 
-        // The log end offsets are read before the preview, so that a permit covers only records
-        // that were shown. A user with the observer role may do a dry run, but may not request
-        // permits.
-        let to_approve = if self.dry_run {
-            PermitRepairsResponse::default()
+        // A user with the observer role may do a dry run, but may not request permits.
+        let (to_approve, removals) = if self.dry_run {
+            (
+                PermitRepairsResponse::default(),
+                previewer.removals(&accepted).await,
+            )
         } else {
-            previewer.log_ends(&accepted).await?
+            Box::pin(previewer.for_approval(&accepted)).await?
         };
-        let removals = previewer.removals(&accepted).await;
 
         let names = self.clusters.names();
         let wording = Wording {

@@ -32,6 +32,8 @@ const RETRY_PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs
 /// A comparison that has taken longer than this is not repeated, because an operator is waiting.
 const LONGEST_REPEATED: Duration = Duration::from_secs(10);
 
+const NO_LOG_END: &str = "a leader has not reported its log end offset";
+
 /// A connection to a process that runs the mirror and can preview its repairs. It exists only if
 /// the mirror's policy may remove records.
 pub(super) struct Previewer {
@@ -102,12 +104,41 @@ impl Previewer {
         }))
     }
 
-    /// The log end offsets that permits for these topics would cover. Empty if they need no
-    /// permits, or if the process runs a version without them.
-    pub(super) async fn log_ends(
+    /// Previews the removals, together with the log end offsets that their permits would cover.
+    /// These are read first, so that a permit covers only records that were shown. A topic whose
+    /// end offsets are unknown can get no permit, so its removal is reported as unknown too.
+    pub(super) async fn for_approval(
         &self,
         topics: &[Arc<str>],
-    ) -> Result<PermitRepairsResponse, OperateError> {
+    ) -> Result<(PermitRepairsResponse, MirrorRemovals), OperateError> {
+        let mut pauses = RETRY_PAUSES.into_iter();
+        loop {
+            let to_approve = self.log_ends(topics).await?;
+            let mut removals = self.removals(topics).await;
+
+            let with_ends =
+                BTreeSet::from_iter(to_approve.log_ends.iter().map(|ends| &ends.topic_name));
+            let mut is_complete = true;
+            for topic in &mut removals.topics {
+                if to_approve.needs_permits
+                    && is_known(topic)
+                    && !with_ends.contains(&topic.topic_name)
+                {
+                    *topic = unknown_removal(&topic.topic_name, NO_LOG_END.into());
+                    is_complete = false;
+                }
+            }
+
+            match pauses.next() {
+                Some(pause) if !is_complete => sleep(pause).await,
+                Some(_) | None => return Ok((to_approve, removals)),
+            }
+        }
+    }
+
+    /// The log end offsets that permits for these topics would cover. Empty if they need no
+    /// permits, or if the process runs a version without them.
+    async fn log_ends(&self, topics: &[Arc<str>]) -> Result<PermitRepairsResponse, OperateError> {
         let request = PermitRepairsRequest {
             described_topics: topics.to_vec(),
             ..self.permit_request()
@@ -164,11 +195,7 @@ impl Previewer {
                 None => self.preview_with_retries(chunk).await,
             };
             let previews = previews.unwrap_or_else(|reason| {
-                let unknown = |name: &Arc<str>| TopicRemoval {
-                    topic_name: Arc::clone(name),
-                    reason: Arc::clone(&reason),
-                    ..TopicRemoval::default()
-                };
+                let unknown = |name| unknown_removal(name, Arc::clone(&reason));
                 chunk.iter().map(unknown).collect()
             });
 
@@ -212,6 +239,14 @@ impl Previewer {
         let mut response = response.map_err(|error| Arc::<str>::from(error.first_line()))?;
         let previews = response.removals.pop().map(|mirror| mirror.topics);
         previews.ok_or_else(|| "the process no longer has this mirror".into())
+    }
+}
+
+fn unknown_removal(topic: &Arc<str>, reason: Arc<str>) -> TopicRemoval {
+    TopicRemoval {
+        topic_name: Arc::clone(topic),
+        reason,
+        ..TopicRemoval::default()
     }
 }
 
