@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
@@ -26,12 +27,9 @@ pub(crate) fn failover_loss(
     findings: &[Finding],
 ) -> Loss {
     let has = |code| findings.iter().any(|finding| finding.is(code));
-    // The source may have recreated a topic while it was not selected, so its offsets prove nothing
-    // until it is mirrored again.
-    let has_reselected =
-        facts.is_local && !facts.situation.selector.reselected(facts.states).is_empty();
-    let leaves_topics_out =
-        has(Code::NotMirrored) || has_reselected || selected_only_there(facts, moving).is_some();
+    let leaves_topics_out = has(Code::NotMirrored)
+        || has_reselected(facts)
+        || selected_only_there(facts, moving).is_some();
 
     // The measurement covers only the ends of the moving topics' logs. It misses topics that are
     // not mirrored, and records that the standby is missing at the start of a log.
@@ -41,6 +39,22 @@ pub(crate) fn failover_loss(
     ];
     let doubts = doubts.into_iter().flatten().map(Loss::unknown);
     doubts.chain([measured_loss(facts, moving)]).sum()
+}
+
+/// The source may have recreated a topic while it was not selected, so its offsets prove nothing
+/// until it is mirrored again.
+fn has_reselected(facts: &MirrorFacts<'_>) -> bool {
+    if facts.is_local {
+        return !facts.situation.selector.reselected(facts.states).is_empty();
+    }
+
+    let filter = facts
+        .pairing
+        .and_then(|pairing| pairing.recorded_filter(facts.mirror));
+    filter.is_some_and(|filter| {
+        let selector = TopicSelector::new(facts.mirror, &filter).with_states(facts.states);
+        !selector.reselected(facts.states).is_empty()
+    })
 }
 
 fn measured_loss(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Loss {
