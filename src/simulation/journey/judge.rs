@@ -188,6 +188,7 @@ impl Judge<'_> {
         let has_answered = is_calm && self.has_lasted(before.contact, Contact::Full);
         let was_dead = self.has_lasted(before.contact, Contact::None);
         match report.source_answered {
+            _ if report.is_repeated => {}
             Some(false) if has_answered => self.object("stop --wait calls a living source dead"),
             Some(true) if was_dead => self.object("stop --wait says that a dead source answered"),
             _ => {}

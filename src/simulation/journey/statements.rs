@@ -119,6 +119,8 @@ fn records_in_words(words: &[&str]) -> StatedLoss {
 #[derive(Debug)]
 pub(super) struct StopReport {
     pub(super) source_answered: Option<bool>,
+    /// The topics had already moved, so the report is about the command that moved them.
+    pub(super) is_repeated: bool,
     pub(super) loss: StatedLoss,
     /// The command has named a PAUSED or FAILED partition.
     pub(super) names_halted_copy: bool,
@@ -129,6 +131,7 @@ pub(super) fn report_of_stop(stop: &Outcome) -> StopReport {
     let mut partitions = result["partitions"].as_array().unwrap().iter();
     StopReport {
         source_answered: result["source_answered"].as_bool(),
+        is_repeated: stop.errors.contains("so there is nothing to do"),
         loss: loss_in_json(&result["loss"]),
         names_halted_copy: partitions.any(|partition| partition["ending"] == "paused-or-failed"),
     }
