@@ -92,6 +92,7 @@ async fn answer(
         snapshot: &snapshot,
         plan: &plan,
         started_ms,
+        now_ms: (context.wall_clock_ms)(),
         switching: &switching(context),
         fenced: BySide {
             source: &fenced_there,

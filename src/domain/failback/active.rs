@@ -15,6 +15,11 @@ use super::direction::Positions;
 use super::planner::{Act, Plan, TopicPlan, WaitCause};
 use super::snapshot::{Direction, Link, Snapshot, TopicFacts};
 use crate::side::{BySide, Side};
+use crate::state_topic::commands::Commands;
+
+/// How long the address waits for the last topics of a command for all topics. Clients that arrive
+/// before their topic is writable fail and must restart, so an ordinary move should end first.
+const STUCK_AFTER_MS: i64 = 30_000;
 
 /// `C` identifies a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +30,8 @@ pub struct Answer<C> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State<C> {
-    /// The cluster is writable, and has no write fence (ACLs that deny producers).
+    /// The cluster is writable, and has no write fence (ACLs that deny producers). In an answer for
+    /// all topics, that need not be true of the topics whose move is stuck.
     Active(C),
     /// A switch or failover is in progress. Once it is stored in the state topic, the answer has
     /// its generation minus one, so that the later `Active` answer ranks higher.
@@ -55,6 +61,7 @@ pub struct SiteFacts<'f> {
     pub plan: &'f Plan,
     /// When the process started, in milliseconds since 1970.
     pub started_ms: i64,
+    pub now_ms: i64,
     /// The topics of a switch to this site that has passed its readiness check, but has not yet
     /// stopped mirroring them.
     pub switching: &'f BTreeSet<Arc<str>>,
@@ -82,11 +89,25 @@ impl SiteFacts<'_> {
             return Err(Unknown::OtherSiteUnread);
         }
 
-        let answers = topics
-            .iter()
-            .filter(|(_, _, plan)| plan.direction != Direction::Open)
-            .map(|(name, facts, plan)| self.of_topic(name, facts, plan));
-        let answers = Vec::from_iter(answers);
+        let mut answers = Vec::new();
+        let mut stuck = Vec::new();
+        for (name, facts, plan) in &topics {
+            if plan.direction == Direction::Open {
+                continue;
+            }
+            match self.of_topic(name, facts, plan) {
+                Ok(answer) if answer.state == State::Moving && self.is_overdue(facts, plan) => {
+                    stuck.push(Ok(answer));
+                }
+                answer => answers.push(answer),
+            }
+        }
+
+        // Stuck topics must not keep the clients of all others on a dead or fenced cluster. Their
+        // own clients are denied here, because a topic's fences are removed last.
+        if answers.is_empty() {
+            answers = stuck;
+        }
 
         // Both clusters have data in the topic, and no stored switch or failover says which is the
         // original.
@@ -98,6 +119,21 @@ impl SiteFacts<'_> {
             });
         }
         combined(&answers)
+    }
+
+    /// True if a command for all topics has made this cluster active, and has had enough time for
+    /// this topic. Only this site can tell, because the times are from its own clock.
+    fn is_overdue(&self, facts: &TopicFacts, plan: &TopicPlan) -> bool {
+        let time_of = |commands: Option<Commands>| Some(commands?.own?.time_ms);
+        let Some(for_all_ms) = time_of(self.snapshot.destination_commands) else {
+            return false;
+        };
+        let latest_ms =
+            time_of(facts.destination.commands).map_or(for_all_ms, |ms| ms.max(for_all_ms));
+
+        self.plan.new_topics == Direction::Destination
+            && plan.direction == Direction::Destination
+            && self.now_ms.saturating_sub(latest_ms) >= STUCK_AFTER_MS
     }
 
     fn of_topic(
@@ -166,5 +202,104 @@ fn combined(answers: &[Result<Answer<Side>, Unknown>]) -> Result<Answer<Side>, U
         [Some(answer), None] | [None, Some(answer)] => Ok(answer),
         [Some(_), Some(_)] => Err(Unknown::BothClusters),
         [None, None] => Err(Unknown::NoDirection),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::planner::plan;
+    use super::super::snapshot::Site;
+    use super::*;
+    use crate::state_topic::commands::{Promotion, PromotionCause};
+    use crate::state_topic::state::DesiredState;
+    use crate::state_topic::values::TopicValue;
+
+    const FAILOVER_MS: i64 = 1_000_000;
+    const ACTIVE: State<Side> = State::Active(Side::Destination);
+
+    /// The state records after a failover of `orders` and `audit`, while the other site is down.
+    fn after_failover() -> Snapshot {
+        let commands = Some(Commands {
+            own: Some(Promotion {
+                time_ms: FAILOVER_MS,
+                cause: PromotionCause::Failover,
+                later_turn: None,
+            }),
+            ..Commands::default()
+        });
+        let record = TopicValue {
+            desired: DesiredState::Stopped,
+            ..TopicValue::default()
+        };
+        let facts = TopicFacts {
+            destination: Site {
+                record: Some(record),
+                commands,
+                ..Site::default()
+            },
+            is_selected: true,
+            ..TopicFacts::default()
+        };
+
+        Snapshot {
+            link: Link::Unreadable,
+            topics: ["orders", "audit"]
+                .map(|name| (name.into(), facts.clone()))
+                .into(),
+            source_commands: None,
+            destination_commands: commands,
+            first_active: Direction::Source,
+            is_switching_all: false,
+            state_topics: BySide::default(),
+        }
+    }
+
+    fn state(
+        snapshot: &Snapshot,
+        stuck: &[&str],
+        elapsed_ms: i64,
+        topic: Option<&str>,
+    ) -> State<Side> {
+        let none = BTreeSet::new();
+        let facts = SiteFacts {
+            snapshot,
+            plan: &plan(snapshot),
+            started_ms: 0,
+            now_ms: FAILOVER_MS + elapsed_ms,
+            switching: &none,
+            fenced: BySide {
+                source: &none,
+                destination: &stuck.iter().copied().map(Arc::from).collect(),
+            },
+        };
+        facts.answer(topic).unwrap().state
+    }
+
+    #[test]
+    fn a_stuck_topic_delays_the_address_of_the_others_only_for_a_limited_time() {
+        let cases: [(&[&str], _, _, _); 6] = [
+            (&[], 0, None, ACTIVE),
+            (&["audit"], STUCK_AFTER_MS - 1, None, State::Moving),
+            (&["audit"], STUCK_AFTER_MS, None, ACTIVE),
+            (&["audit"], STUCK_AFTER_MS, Some("audit"), State::Moving),
+            (&["audit"], 0, Some("orders"), ACTIVE),
+            (&["audit", "orders"], STUCK_AFTER_MS, None, State::Moving),
+        ];
+        for (stuck, elapsed_ms, topic, expected) in cases {
+            let found = state(&after_failover(), stuck, elapsed_ms, topic);
+            assert_eq!(found, expected, "{stuck:?} {elapsed_ms} {topic:?}");
+        }
+    }
+
+    #[test]
+    fn a_command_for_some_topics_leaves_no_stuck_topic_behind() {
+        let snapshot = Snapshot {
+            destination_commands: None,
+            ..after_failover()
+        };
+        assert_eq!(
+            state(&snapshot, &["audit"], STUCK_AFTER_MS, None),
+            State::Moving
+        );
     }
 }

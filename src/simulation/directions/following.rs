@@ -10,6 +10,10 @@
 //! 3. Once the daemons have nothing left to do, it points at the cluster of the operator's last
 //!    switch or failover, or reports a conflict (both clusters were made active).
 //! 4. Once the operator has resolved all conflicts, it points at that cluster.
+//!
+//! The model has one topic, so the invariants are about the answer for each topic, however long its
+//! move takes. The answer for all topics leaves out those that are stuck, so for it, invariant 1
+//! holds only for the others, of which there is at least one. `failback::active` tests that.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -83,6 +87,7 @@ impl Followed {
             snapshot: &snapshot,
             plan: &plan(&snapshot),
             started_ms: self.started_ms[site],
+            now_ms: i64::MAX,
             switching: &BTreeSet::from_iter(is_switching.then(|| Arc::clone(&TOPIC))),
             fenced: BySide::from_fn(|_| &none),
         };
