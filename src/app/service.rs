@@ -224,6 +224,15 @@ impl Sources for View {
         Some(async move { epochs::forecast(&context).await }.boxed())
     }
 
+    fn implies_fence(
+        &self,
+        mirror: &str,
+        topics: Vec<Arc<str>>,
+    ) -> Option<BoxFuture<'static, bool>> {
+        let switcher = self.mirror(mirror)?.switcher;
+        Some(async move { switcher.implies_fence(&topics).await }.boxed())
+    }
+
     fn check_switch(
         &self,
         mirror: &str,

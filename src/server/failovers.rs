@@ -32,7 +32,7 @@ impl MirrorService {
     /// truemirror processes that forward a switch.
     pub(super) async fn stop_or_switch(
         &self,
-        request: StopMirrorTopicsRequest,
+        mut request: StopMirrorTopicsRequest,
     ) -> StopMirrorTopicsResponse {
         if let Err(error) = self.check_stop_possible(&request.mirror_name, request.dry_run) {
             return error.into_response();
@@ -46,6 +46,8 @@ impl MirrorService {
         if !is_switch {
             return topic_response(self.stop(request).await);
         }
+
+        self.add_implied_fence(&mut request).await;
         match self.switch(request, None).await {
             Ok(switch) => StopMirrorTopicsResponse {
                 switch: switch.unwrap_or_default(),
@@ -87,15 +89,19 @@ impl MirrorService {
             return Ok(response?);
         }
 
-        let stop = StopMirrorTopicsRequest {
+        let mut stop = StopMirrorTopicsRequest {
             mirror_name: request.mirror_name,
             dry_run: request.dry_run,
             switch: request.options,
             ..StopMirrorTopicsRequest::default()
         };
+        self.add_implied_fence(&mut stop).await;
+        let has_fence = stop.switch.fence;
+
         let result = self.switch(stop, Some(request.preparation_id)).await?;
         Ok(BeginSwitchResponse {
             is_unprepared: result.is_none(),
+            has_fence,
             switch: result.unwrap_or_default(),
             ..BeginSwitchResponse::default()
         })
@@ -166,7 +172,7 @@ impl MirrorService {
             error_code: response.error_code,
             error_message: response.error_message,
             switch: response.switch,
-            is_unprepared: false,
+            ..BeginSwitchResponse::default()
         })
     }
 

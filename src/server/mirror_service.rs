@@ -120,6 +120,14 @@ pub trait Sources: Send + Sync {
     /// if this process does not have the mirror.
     fn epochs(&self, mirror: &str) -> Option<BoxFuture<'static, EpochForecast>>;
 
+    /// True if a switch of these topics sets a write fence even if the request does not ask for one.
+    /// Takes at most two seconds; `None` if this process does not have the mirror.
+    fn implies_fence(
+        &self,
+        mirror: &str,
+        topics: Vec<Arc<str>>,
+    ) -> Option<BoxFuture<'static, bool>>;
+
     /// Adds the results of checking the clusters to the result of a switch's dry run, within
     /// seconds; `None` if this process does not have the mirror.
     fn check_switch(

@@ -3,6 +3,7 @@
 //! In a *pair* of mirrors in opposite directions, it first checks that this mirror has the *turn*,
 //! that is, it is the one that currently mirrors the topics.
 
+use std::collections::BTreeSet;
 use std::slice::from_ref;
 use std::sync::Arc;
 
@@ -13,6 +14,7 @@ use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::release::Release;
 use truemirror_domain::shard::{Command, Refusal, StopOptions};
 use truemirror_domain::state_topic::commands::PromotionCause;
+use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{StopMirrorTopicsRequest, is_for_all};
 use truemirror_wire::switch_record::SwitchResult;
@@ -22,6 +24,33 @@ use super::changes::parse_patterns;
 use super::mirror_service::MirrorService;
 
 impl MirrorService {
+    /// Adds the write fence that `shared_address` implies to the request for a switch. It is stored
+    /// with the other options, so a process of any version that resumes the switch sets it too.
+    pub(super) async fn add_implied_fence(&self, request: &mut StopMirrorTopicsRequest) {
+        let options = &mut request.switch;
+        let Some(sources) = self.sources.as_ref().filter(|_| !options.fence) else {
+            return;
+        };
+        // `switch` rejects the request then.
+        let Ok(patterns) = parse_patterns(&options.patterns) else {
+            return;
+        };
+
+        let mirror = &request.mirror_name;
+        let names = BTreeSet::from_iter(&options.names);
+        let mirrored = self.states.model().pick_topics(mirror, |record| {
+            (record.desired != DesiredState::Stopped).then_some(())
+        });
+        let selected = mirrored
+            .into_keys()
+            .filter(|topic| names.contains(topic) || patterns.matches(topic));
+
+        let checking = sources.implies_fence(mirror, selected.collect());
+        if let Some(is_implied) = checking {
+            options.fence = is_implied.await;
+        }
+    }
+
     /// Returns `None` if the preparation is still running or is no longer valid.
     pub(super) async fn switch(
         &self,

@@ -40,7 +40,7 @@ pub(super) async fn follow(
     mirror: &str,
     clusters: &Clusters,
     id: i32,
-    is_fence_requested: bool,
+    may_have_fence: bool,
 ) -> Result<Option<SwitchValue>, OperateError> {
     let mut reader = SwitchReader::new(listener, mirror)?;
     let mut previous = SwitchValue::default();
@@ -88,11 +88,7 @@ pub(super) async fn follow(
         sleep(READ_PAUSE).await;
     }
 
-    eprint(&unknown_outcome_text(
-        clusters,
-        &previous,
-        is_fence_requested,
-    ))?;
+    eprint(&unknown_outcome_text(clusters, &previous, may_have_fence))?;
     Ok(None)
 }
 
@@ -259,7 +255,7 @@ fn aborted_text(mirror: &str, clusters: &Clusters, switch: &SwitchValue) -> Stri
 fn unknown_outcome_text(
     clusters: &Clusters,
     last_known: &SwitchValue,
-    is_fence_requested: bool,
+    may_have_fence: bool,
 ) -> String {
     let BySide {
         source,
@@ -280,7 +276,7 @@ fn unknown_outcome_text(
         last_known.step.words(last_known.options.fence)
     );
 
-    if is_fence_requested || last_known.options.fence {
+    if may_have_fence || last_known.options.fence {
         text.push_str(&format!(
             "WARNING: the write fence may block producers on {source} until a process resumes the \
              switch.\n  \

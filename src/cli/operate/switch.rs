@@ -15,7 +15,9 @@ use truemirror_readiness::{Finding, SwitchVerdict};
 use truemirror_terminal::output::{abridged, counted};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::{BeginSwitchRequest, MirrorResponse, StopMirrorTopicsRequest};
+use truemirror_wire::mirror_rpc::{
+    BeginSwitchRequest, BeginSwitchResponse, MirrorResponse, StopMirrorTopicsRequest,
+};
 use truemirror_wire::switch_record::{SwitchOptionsFields, SwitchResult};
 
 use super::applications;
@@ -75,7 +77,7 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
 
         // While a switch is running, the verdict ignores all blockers. If that switch has just
         // ended, a real request would start a new one without those checks, so send only a dry run.
-        let result = command.send(Request::DryRun).await?;
+        let result = command.send(Request::DryRun).await?.switch;
         if is_running(&result) {
             eprint(&findings::warnings(&verdict.findings))?;
             return command.announce_and_follow(&result, &verdict).await;
@@ -175,8 +177,9 @@ impl SwitchCommand<'_> {
                 "Preparing the switch to {destination}. Leave the clients running.\n"
             ))?;
         }
-        let result = self.send(request).await;
-        let mut result = result.map_err(|error| self.consent.refusal(error))?;
+        let response = self.send(request).await;
+        let response = response.map_err(|error| self.consent.refusal(error))?;
+        let mut result = response.switch;
         if !is_running(&result) && !result.topics.is_empty() {
             print(&self.dry_run_text(&result))?;
             if !flags.topics.all {
@@ -221,9 +224,9 @@ impl SwitchCommand<'_> {
                 "The switch makes {destination} active{whose} clients {movement}.\n"
             ))?;
             self.consent.ensure_possible()?;
-            eprint(&self.prepared_text())?;
+            eprint(&self.prepared_text(flags.fence || response.has_fence))?;
             self.consent.obtain(&format!("switch to {destination}"))?;
-            result = self.send(Request::Confirm(preparation_id)).await?;
+            result = self.send(Request::Confirm(preparation_id)).await?.switch;
         }
 
         if is_running(&result) {
@@ -233,8 +236,8 @@ impl SwitchCommand<'_> {
         }
     }
 
-    fn prepared_text(&self) -> String {
-        let step = if self.clusters.has_shared_address() && self.flags.fence {
+    fn prepared_text(&self, has_fence: bool) -> String {
+        let step = if self.clusters.has_shared_address() && has_fence {
             "The clients can keep running."
         } else {
             "Stop the producers now, and then the consumers."
@@ -307,7 +310,7 @@ impl SwitchCommand<'_> {
         // The dry run found nothing to confirm. The real request is still sent, because a pair (two
         // mirrors in opposite directions) must store every switch command in its state.
         if self.needs_consent() {
-            result = self.send(Request::Switch).await?;
+            result = self.send(Request::Switch).await?.switch;
             if is_running(&result) {
                 return self.announce_and_follow(&result, verdict).await;
             }
@@ -377,7 +380,7 @@ impl SwitchCommand<'_> {
             self.mirror,
             self.clusters,
             result.id,
-            self.flags.fence,
+            self.flags.fence || self.clusters.has_shared_address(),
         );
         let Some(finished) = following.await? else {
             return Ok(false);
@@ -418,12 +421,12 @@ impl SwitchCommand<'_> {
     }
 
     /// Sends the request, and waits for a preparation to end.
-    async fn send(&self, mut kind: Request) -> Result<SwitchResult, OperateError> {
+    async fn send(&self, mut kind: Request) -> Result<BeginSwitchResponse, OperateError> {
         // The process ends a preparation after `--timeout`, unless another one takes over.
         let deadline = Instant::now() + self.server.timeout + CALL_TIMEOUT;
         loop {
-            if let Some(result) = self.send_once(kind).await? {
-                return Ok(result);
+            if let Some(response) = self.send_once(kind).await? {
+                return Ok(response);
             }
 
             if matches!(kind, Request::Confirm(_)) {
@@ -444,7 +447,7 @@ impl SwitchCommand<'_> {
     }
 
     /// Returns `None` if the preparation is still running or is no longer valid.
-    async fn send_once(&self, kind: Request) -> Result<Option<SwitchResult>, OperateError> {
+    async fn send_once(&self, kind: Request) -> Result<Option<BeginSwitchResponse>, OperateError> {
         let options = SwitchOptions {
             names: self.selection.names.clone(),
             patterns: self.selection.patterns.texts().map(Arc::from).collect(),
@@ -470,11 +473,16 @@ impl SwitchCommand<'_> {
         let server = Server::connect(&listener).await?;
 
         let what = format!("mirror {}", self.mirror);
-        let result = match server.call_if_supported(&what, &request).await? {
+        let response = match server.call_if_supported(&what, &request).await? {
             Some(response) if response.is_unprepared => return Ok(None),
-            Some(response) => response.switch,
-            None => send_as_stop(&server, &what, request).await?,
+            Some(response) => response,
+            None => BeginSwitchResponse {
+                switch: send_as_stop(&server, &what, request).await?,
+                ..BeginSwitchResponse::default()
+            },
         };
+
+        let result = &response.switch;
         if result.id < 0 {
             return Err(OperateError::Refused {
                 what,
@@ -484,13 +492,13 @@ impl SwitchCommand<'_> {
                 ),
             });
         }
-        if !is_running(&result) && result.topics.is_empty() && result.stopped.is_empty() {
+        if !is_running(result) && result.topics.is_empty() && result.stopped.is_empty() {
             return Err(OperateError::NoTopic {
                 mirror: self.mirror.to_owned(),
                 patterns: self.selection.quoted_patterns(),
             });
         }
-        Ok(Some(result))
+        Ok(Some(response))
     }
 
     /// The topics and the active clients of a dry run.

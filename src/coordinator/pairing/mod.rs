@@ -61,7 +61,7 @@ pub struct Pairing {
     /// False if a cluster is identified by its address, which can differ between the sites.
     pub are_clusters_named: bool,
     /// Clients reach both clusters through one bootstrap address.
-    has_shared_address: bool,
+    pub has_shared_address: bool,
     selector: TopicSelector,
     on_unselected: OnUnselected,
     /// The state topic of the destination.

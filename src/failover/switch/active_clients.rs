@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::OptionFuture;
 use tokio::time::sleep;
 use truemirror_domain::names::abridged;
 use truemirror_domain::state_topic::switch::SwitchOptions;
@@ -46,13 +45,17 @@ impl Switcher {
         let partitions = partitions.map_err(|_| "not all partitions are MIRRORING".to_owned())?;
 
         let context = self.context();
-        let fence = options
-            .fence
-            .then(|| Box::pin(self.fence.hand_over_forecast(topics)));
+        let fence = async {
+            if options.fence {
+                self.fence.hand_over_forecast(topics).await
+            } else {
+                self.unfenced_warning(topics, options).await
+            }
+        };
         let (losses, repeats, fence, writes, producers, source_groups, destination_groups) = tokio::join!(
             self.losses(topics),
             self.share_group_warning(topics),
-            OptionFuture::from(fence),
+            Box::pin(fence),
             self.growing_topics(&partitions.mirroring),
             self.active_producers(&partitions.mirroring),
             self.groups_with_members(&context.source, topics),
@@ -96,11 +99,7 @@ impl Switcher {
             ));
         }
 
-        let warnings: Vec<_> = losses
-            .into_iter()
-            .chain(repeats)
-            .chain(fence.flatten())
-            .collect();
+        let warnings: Vec<_> = losses.into_iter().chain(repeats).chain(fence).collect();
         if lines.is_empty() && !warnings.is_empty() {
             lines.push("none".to_owned());
         }

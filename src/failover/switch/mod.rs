@@ -9,6 +9,7 @@ mod context;
 mod dry_run;
 mod ends;
 mod final_configs;
+mod implied_fence;
 mod last_rounds;
 mod late_records;
 mod losses;

@@ -85,6 +85,7 @@ impl Switcher {
         // The ACLs are synced again before the stop, and a failure is judged then.
         failed_jobs.remove(&JobName::Acls);
         check_failures(failed_jobs, &mut warnings)?;
+        warnings.extend(self.unfenced_warning(topics, options).await);
 
         Ok(Prepared {
             at: Instant::now(),

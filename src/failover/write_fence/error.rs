@@ -73,24 +73,50 @@ pub enum WriteFenceError {
         command: String,
     },
 
-    /// A request about ACLs has failed.
+    /// A request about ACLs has failed, and may succeed later.
     #[error("{0}")]
     Request(String),
 
+    /// The cluster rejects a request about ACLs, for example because a permission is missing.
+    #[error("{0}")]
+    Rejected(String),
+
     #[error(transparent)]
     StateTopic(#[from] Unavailable),
+}
+
+impl WriteFenceError {
+    /// Why the source cannot be fenced until an administrator changes it. `None` for an error that
+    /// does not prove this, such as a request without a response.
+    pub(crate) fn lasting_cause(&self) -> Option<String> {
+        match self {
+            Self::NoAuthorizer => Some("it has no authorizer".to_owned()),
+            Self::Iam => Some("ACLs do not apply to its IAM clients".to_owned()),
+            Self::FirstAcl { topics, .. } => Some(format!(
+                "the fence would be the first ACL for {}, which can lock out all clients",
+                in_words(topics)
+            )),
+            Self::MissingAlter { .. } | Self::Rejected(_) => Some(self.to_string()),
+            Self::EarlierStop { .. }
+            | Self::NotMirrored { .. }
+            | Self::UnconfirmedSource { .. }
+            | Self::NotRemoved { .. }
+            | Self::Request(_)
+            | Self::StateTopic(_) => None,
+        }
+    }
 }
 
 impl From<AclError> for WriteFenceError {
     fn from(error: AclError) -> Self {
         match error {
             AclError::NoAuthorizer(_) => Self::NoAuthorizer,
-            AclError::Round(
-                RoundError::Unreached(message)
-                | RoundError::Passing(message)
-                | RoundError::Failed(message)
-                | RoundError::Said(message),
-            ) => Self::Request(message),
+            AclError::Round(RoundError::Unreached(message) | RoundError::Passing(message)) => {
+                Self::Request(message)
+            }
+            AclError::Round(RoundError::Failed(message) | RoundError::Said(message)) => {
+                Self::Rejected(message)
+            }
         }
     }
 }
@@ -101,5 +127,25 @@ pub(super) fn in_words(topics: &[Arc<str>]) -> String {
         [] => "no topic".to_owned(),
         [topic] => format!("topic {topic}"),
         [topic, others @ ..] => format!("topic {topic} and {} more", others.len()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_domain::side::Side;
+
+    use super::*;
+
+    #[test]
+    fn only_a_response_proves_that_the_source_cannot_be_fenced() {
+        for (error, is_lasting) in [
+            (AclError::NoAuthorizer(Side::Source), true),
+            (AclError::Round(RoundError::Failed("denied".into())), true),
+            (AclError::Round(RoundError::Unreached("ACLs".into())), false),
+            (AclError::Round(RoundError::Passing("busy".into())), false),
+        ] {
+            let error = WriteFenceError::from(error);
+            assert_eq!(error.lasting_cause().is_some(), is_lasting, "{error}");
+        }
     }
 }

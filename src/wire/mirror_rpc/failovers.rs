@@ -53,6 +53,9 @@ wire_struct! {
     tagged {
         /// The preparation is still running, or is no longer valid. No switch has begun.
         0 => is_unprepared: bool [0..],
+        /// For a preparation: the switch sets a write fence, even if the request did not ask for
+        /// one. False from version 0.6.0 and earlier.
+        1 => has_fence: bool [0..],
     }
 }
 
