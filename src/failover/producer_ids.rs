@@ -18,7 +18,9 @@ use truemirror_coordinator::Pairing;
 use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::snapshot::Direction;
-use truemirror_domain::failover::producer_ids::{IDS_PER_SECOND, IdLevels, MARGIN};
+use truemirror_domain::failover::producer_ids::{
+    CHASING, ChaseGuard, IDS_PER_SECOND, IdLevels, MARGIN, UNCOMPARED,
+};
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -44,9 +46,13 @@ type LastIds = BTreeMap<BrokerId, i64>;
 
 /// Why the standby is not known to be far enough ahead.
 enum MarginProblem {
+    /// The IDs have not been compared since the destination became the standby.
+    Uncompared,
+    /// The job has paused, because the active cluster's IDs keep up with those of the standby.
+    Chasing(IdLevels),
     /// The cause is known, such as IDs that are still too low or a missing permission.
     Known(String),
-    /// A request failed. This is reported only if it persists.
+    /// A request failed. After a proof of the margin, this is reported only if it persists.
     Unanswered(String),
 }
 
@@ -58,6 +64,9 @@ pub async fn run(context: MirrorContext, pairing: Arc<Pairing>) {
         pairing: &pairing,
         highest_active: 0,
         goal: None,
+        has_margin: false,
+        chase_guard: ChaseGuard::default(),
+        started_at: Instant::now(),
         next_comparison: None,
     };
     repeat(&context, job).await;
@@ -71,6 +80,10 @@ struct IdJob<'j> {
     highest_active: i64,
     /// The ID that the standby's brokers are advancing to.
     goal: Option<i64>,
+    /// The last comparison has found the standby far enough ahead.
+    has_margin: bool,
+    chase_guard: ChaseGuard,
+    started_at: Instant,
     /// When to compare the IDs of both clusters again. `None` until the first comparison since the
     /// destination became the standby.
     next_comparison: Option<Instant>,
@@ -80,34 +93,34 @@ impl Periodic for IdJob<'_> {
     async fn round(&mut self) -> Pause {
         let MirrorContext { states, mirror, .. } = self.context;
         if !states.coordinates(mirror) {
-            return self.rest(None);
+            return self.rest(MarginProblem::Uncompared);
         }
 
+        // The problem is stored while the destination is active too. `status` then reports it from
+        // the first moment after a move, without waiting for this job.
         let plan = self.pairing.plan();
         if plan.topics_at(Direction::Source).next().is_none() {
-            return self.rest(None);
+            return self.rest(MarginProblem::Uncompared);
         }
         // Only one cluster may advance its IDs. If each were the standby for some topics, and both
         // advanced, each would chase the other forever.
         if plan.standby.is_none() {
             let destination = self.context.destination.name();
             let cause = format!("{destination} is not known to be the standby for all topics");
-            return self.rest(Some(MarginProblem::Known(cause)));
+            return self.rest(MarginProblem::Known(cause));
         }
 
         match self.next_comparison {
             Some(time) if Instant::now() < time => return Pause::UntilChange(PAUSE, Some(time)),
             Some(_) => {}
-            None => self.report(Some(MarginProblem::Known(
-                "they are being compared".to_owned(),
-            ))),
+            None => self.report(Some(MarginProblem::Uncompared)),
         }
 
         let outcome = Box::pin(self.compare_and_advance()).await;
         let pause = match &outcome {
             Ok(()) if self.goal.is_some() => Duration::ZERO,
             Err(MarginProblem::Unanswered(_)) => PAUSE,
-            Ok(()) | Err(MarginProblem::Known(_)) => self.context.refresh_interval,
+            Ok(()) | Err(_) => self.context.refresh_interval,
         };
         if let Err(warning) = outcome {
             self.report(Some(warning));
@@ -119,24 +132,45 @@ impl Periodic for IdJob<'_> {
 }
 
 impl IdJob<'_> {
-    fn rest(&mut self, warning: Option<MarginProblem>) -> Pause {
+    fn rest(&mut self, problem: MarginProblem) -> Pause {
         self.goal = None;
+        self.has_margin = false;
+        self.chase_guard = ChaseGuard::default();
         self.next_comparison = None;
-        self.report(warning);
+        self.report(Some(problem));
         Pause::UntilChange(PAUSE, Some(Instant::now() + self.context.refresh_interval))
     }
 
-    fn report(&self, warning: Option<MarginProblem>) {
-        let difference = warning.map(|warning| {
-            let has_known_cause = matches!(warning, MarginProblem::Known(_));
-            let (MarginProblem::Known(detail) | MarginProblem::Unanswered(detail)) = warning;
-            let mirror = &self.context.mirror;
-            ClusterDifference {
-                has_known_cause,
-                ..ClusterDifference::named(DifferenceKind::ProducerIds, None, mirror, detail)
-            }
-        });
+    fn report(&self, problem: Option<MarginProblem>) {
+        let difference = problem.map(|problem| self.difference_of(problem));
         self.context.jobs.compared_producer_ids(difference);
+    }
+
+    fn difference_of(&self, problem: MarginProblem) -> ClusterDifference {
+        let may_pass = self.has_margin && matches!(problem, MarginProblem::Unanswered(_));
+        let (name, detail) = match problem {
+            MarginProblem::Uncompared => {
+                (UNCOMPARED, "the IDs have not been compared yet".to_owned())
+            }
+            MarginProblem::Chasing(levels) => {
+                let detail = format!(
+                    "truemirror has stopped advancing {} at ID {}, because {} uses up IDs just as \
+                     fast, probably as the standby of another pair",
+                    self.context.destination.name(),
+                    levels.standby,
+                    self.context.source.name()
+                );
+                (CHASING, detail)
+            }
+            MarginProblem::Known(detail) | MarginProblem::Unanswered(detail) => {
+                (&*self.context.mirror, detail)
+            }
+        };
+
+        ClusterDifference {
+            has_known_cause: !may_pass,
+            ..ClusterDifference::named(DifferenceKind::ProducerIds, None, name, detail)
+        }
     }
 
     async fn compare_and_advance(&mut self) -> Result<(), MarginProblem> {
@@ -153,6 +187,14 @@ impl IdJob<'_> {
             active: self.highest_active,
             standby: standby.values().copied().min().unwrap_or(0),
         };
+        self.has_margin = levels.missing() == 0;
+        if self
+            .chase_guard
+            .is_chasing(levels, self.started_at.elapsed())
+        {
+            self.goal = None;
+            return Err(MarginProblem::Chasing(levels));
+        }
         self.report(self.margin_problem(levels));
 
         self.goal = self.goal.or_else(|| levels.goal());

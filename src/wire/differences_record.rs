@@ -12,7 +12,7 @@ use truemirror_domain::state_topic::differences::{
 use crate::schema::wire_struct;
 
 /// The kinds by their stored numbers.
-const KINDS: [(i8, DifferenceKind); 24] = [
+const KINDS: [(i8, DifferenceKind); 25] = [
     (0, DifferenceKind::NoLeader),
     (1, DifferenceKind::LeaderUnresponsive),
     (2, DifferenceKind::Unreplicated),
@@ -37,6 +37,7 @@ const KINDS: [(i8, DifferenceKind); 24] = [
     (21, DifferenceKind::ProducerIds),
     (22, DifferenceKind::FollowerMissing),
     (23, DifferenceKind::FollowerBehind),
+    (24, DifferenceKind::GroupFenced),
 ];
 
 wire_struct! {

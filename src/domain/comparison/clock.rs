@@ -22,6 +22,9 @@ const SHORT_GRACE: Duration = Duration::from_secs(20);
 /// stops.
 const LONGEST_TRANSACTION: Duration = Duration::from_secs(15 * 60);
 
+/// The time that consumers get to leave the standby after the read fence has stopped them.
+const FENCED_GRACE: Duration = Duration::from_secs(60);
+
 /// The maximum number of characters in a stored detail.
 const DETAIL_LENGTH: usize = 1_000;
 
@@ -67,12 +70,14 @@ impl DifferenceClock {
         let mut watched = earlier.clone().unwrap_or_default();
         watched.retain(|(subject, _), _| comparison.cannot_verify(subject));
 
+        // Unproven producer IDs are noted even while the mirror has no topics. Other processes then
+        // report them from the moment when a move makes the destination the standby.
+        let is_to_note = |one: &&ClusterDifference| {
+            comparison.covers(&one.subject) || one.subject.kind == DifferenceKind::ProducerIds
+        };
+
         let mut due = BTreeMap::new();
-        for difference in comparison
-            .differences
-            .iter()
-            .filter(|one| comparison.covers(&one.subject))
-        {
+        for difference in comparison.differences.iter().filter(is_to_note) {
             let subject = &difference.subject;
             let key = (subject.clone(), difference.partition);
             let is_overdue = |one: &Watched| {
@@ -127,6 +132,7 @@ fn grace_of(kind: DifferenceKind, usual: Duration) -> Duration {
         | DifferenceKind::ProducerIds
         | DifferenceKind::FinalConfigs => SHORT_GRACE,
         DifferenceKind::OpenTransaction => LONGEST_TRANSACTION,
+        DifferenceKind::GroupFenced => FENCED_GRACE,
         _ => usual,
     }
 }

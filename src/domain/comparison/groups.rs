@@ -104,3 +104,34 @@ fn difference_of(
     difference.subject.name = Some(Arc::clone(&facts.group));
     difference
 }
+
+/// The facts about a group whose members on the standby consume a topic that has a read fence.
+#[derive(Clone, Debug)]
+pub struct FencedGroup<'f> {
+    pub group: &'f str,
+    pub topic: &'f Arc<str>,
+    /// The members and their cluster, in words.
+    pub members: String,
+    /// The sum of the group's committed offsets for the topic on the standby.
+    pub offset_sum: i64,
+    /// The group is known to be at the end of every partition.
+    pub is_caught_up: bool,
+    /// `standby_readers` exempts some principals from the fence.
+    pub has_standby_readers: bool,
+}
+
+/// Returns a difference whose grace period restarts whenever the group advances. Kafka does not
+/// reveal the principal of a member, so only progress shows that the fence exempts it.
+pub fn fenced_group_difference(facts: FencedGroup<'_>) -> Option<ClusterDifference> {
+    // An exempt reader makes no progress either while there is nothing to read.
+    if facts.is_caught_up && facts.has_standby_readers {
+        return None;
+    }
+
+    let kind = DifferenceKind::GroupFenced;
+    let difference = ClusterDifference::named(kind, Some(facts.topic), facts.group, facts.members);
+    Some(difference.following(Progress {
+        reached: facts.offset_sum,
+        target: facts.offset_sum.saturating_add(1),
+    }))
+}

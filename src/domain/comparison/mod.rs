@@ -14,5 +14,5 @@ mod partitions;
 mod tests;
 
 pub use self::difference::{ClusterComparison, ClusterDifference, JobReads, Progress, Reported};
-pub use self::groups::{OffsetFacts, offset_difference};
+pub use self::groups::{FencedGroup, OffsetFacts, fenced_group_difference, offset_difference};
 pub use self::partitions::{CopyLog, OriginalLog, PartitionFacts, Replicas, partition_differences};

@@ -234,6 +234,34 @@ impl Watch {
     }
 }
 
+#[test]
+fn a_group_behind_the_read_fence_is_reported_after_a_minute_without_progress() {
+    for (offsets, is_caught_up, has_standby_readers, expected) in [
+        ([10, 10, 10], false, false, [0, 1, 1]),
+        ([10, 10, 10], true, false, [0, 1, 1]),
+        ([10, 10, 10], false, true, [0, 1, 1]),
+        ([10, 10, 10], true, true, [0, 0, 0]),
+        ([10, 11, 12], false, true, [0, 0, 0]),
+    ] {
+        let mut watch = Watch::default();
+        let reported = offsets.map(|offset_sum| {
+            let difference = fenced_group_difference(FencedGroup {
+                group: "billing",
+                topic: &"orders".into(),
+                members: "1 member on west".to_owned(),
+                offset_sum,
+                is_caught_up,
+                has_standby_readers,
+            });
+            watch.look_at(&with(Vec::from_iter(difference)))
+        });
+        assert_eq!(
+            reported, expected,
+            "{offsets:?} {is_caught_up} {has_standby_readers}"
+        );
+    }
+}
+
 fn with(differences: Vec<ClusterDifference>) -> ClusterComparison {
     ClusterComparison {
         topics: ["orders".into()].into(),

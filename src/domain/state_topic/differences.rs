@@ -55,6 +55,8 @@ pub enum DifferenceKind {
     FollowerMissing,
     /// A follower keeps failing to point its address to the destination, which is active.
     FollowerBehind,
+    /// A group's members on the standby make no progress in a topic that has a read fence.
+    GroupFenced,
 }
 
 /// What must be read to detect a difference.
@@ -79,6 +81,7 @@ impl DifferenceKind {
             | Self::ReplicasOutOfSync => Area::Partitions,
             Self::GroupOnStandby
             | Self::GroupOnBoth
+            | Self::GroupFenced
             | Self::OffsetMissing
             | Self::OffsetAhead
             | Self::OffsetBehind => Area::Groups,

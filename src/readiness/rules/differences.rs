@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::comparison::{ClusterComparison, Reported};
+use truemirror_domain::failover::producer_ids::CHASING;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::differences::{
@@ -48,6 +49,11 @@ pub(crate) fn difference_findings(
         // A topic that cannot be created or configured is reported by the `topics` rules, together
         // with the FAILED partitions.
         if subject.kind == Kind::TopicFailed {
+            continue;
+        }
+
+        // Producer IDs matter only once the destination is the standby of a topic.
+        if subject.kind == Kind::ProducerIds && facts.active_at_source.is_empty() {
             continue;
         }
 
@@ -122,6 +128,7 @@ fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> 
         Kind::LogStartsLate
         | Kind::ReplicasOutOfSync
         | Kind::GroupOnBoth
+        | Kind::GroupFenced
         | Kind::OffsetBehind
         | Kind::Config
         | Kind::Acl
@@ -206,6 +213,10 @@ fn text_of(facts: &MirrorFacts<'_>, alike: &DifferencesOfKind<'_>) -> String {
             "{groups} {has} members on both clusters, so the records of {topics} are processed \
              twice"
         ),
+        Kind::GroupFenced => format!(
+            "{groups} {has} stayed on the standby {destination}, where the read fence denies \
+             reading {topics}"
+        ),
         Kind::GroupsHidden => {
             format!("truemirror is not authorized to describe all selected groups on {source}")
         }
@@ -258,7 +269,8 @@ fn remedy_of(
     } = facts.names();
     let set_offsets =
         format!("set its offsets on {destination} with kafka-consumer-groups.sh --reset-offsets");
-    if kind.area() == Area::Groups && facts.source.listing.is_unknown() {
+    let is_about_offsets = kind.area() == Area::Groups && kind != Kind::GroupFenced;
+    if is_about_offsets && facts.source.listing.is_unknown() {
         return format!(
             "before the group reads these topics on {destination}, stop it and {set_offsets}"
         );
@@ -283,6 +295,11 @@ fn remedy_of(
         ),
         Kind::GroupOnStandby | Kind::GroupOnBoth => format!(
             "stop its consumers on {destination}, or give them a different group.id\n{EXCLUDE}"
+        ),
+        Kind::GroupFenced => format!(
+            "restart its consumers, so that they connect to {source}\n\
+             if they read the standby on purpose, add their principal to \
+             mirror.policy.standby_readers, or the group to mirror.groups.exclude"
         ),
         Kind::OffsetAhead => match skips_of(alike, comparison).as_slice() {
             [] => format!("if the group has not consumed these records, {set_offsets}"),
@@ -319,6 +336,11 @@ fn remedy_of(
             "a larger batch cannot be mirrored, and producers cannot send one on {destination}. To \
              rule that out, lower max.message.bytes on {source}"
         ),
+        Kind::ProducerIds if alike.names.contains(CHASING) => {
+            "make the same cluster active in all pairs between these clusters, or stop the \
+             producers for each move. truemirror tries again automatically"
+                .to_owned()
+        }
         Kind::ProducerIds => "truemirror advances the standby's IDs by itself. If you must move \
                               before this message ends, stop the producers first"
             .to_owned(),
@@ -409,7 +431,7 @@ const fn code_of(kind: Kind) -> Code {
             Code::LogDiffers
         }
         Kind::ReplicasOutOfSync => Code::LessDurable,
-        Kind::GroupOnStandby => Code::GroupOnStandby,
+        Kind::GroupOnStandby | Kind::GroupFenced => Code::GroupOnStandby,
         Kind::OffsetMissing | Kind::OffsetAhead | Kind::OffsetBehind => Code::OffsetsDiffer,
         Kind::Config | Kind::Acl => Code::SettingsDiffer,
         Kind::JobFailed => Code::SyncFailed,

@@ -1,6 +1,6 @@
 //! Compares the synced consumer groups on both clusters for a readiness check. It finds committed
-//! offsets that differ, groups with members on both clusters, and groups that also consume a topic
-//! that is not mirrored.
+//! offsets that differ, groups with members on both clusters, groups that the read fence has
+//! stopped, and groups that also consume a topic that is not mirrored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use std::sync::Arc;
 use truemirror_config::Scope;
 use truemirror_coordinator::{MigratingPair, PairRecords};
 use truemirror_domain::comparison::{
-    ClusterComparison, ClusterDifference, OffsetFacts, offset_difference,
+    ClusterComparison, ClusterDifference, FencedGroup, OffsetFacts, fenced_group_difference,
+    offset_difference,
 };
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::Unread;
@@ -17,6 +18,7 @@ use truemirror_domain::state_topic::differences::{Area, DifferenceKind};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::desired::may_be_mirrored;
+use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::GroupState;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::readers::members_in_words;
@@ -122,11 +124,91 @@ pub(crate) fn compare_groups(
         }
     }
 
+    add_fenced_groups(facts, is_compared, comparison);
+
     if facts.is_local {
         comparison
             .differences
             .extend(unmirrored_inputs(facts, &survey.moving));
     }
+}
+
+/// Adds the groups whose members on the destination consume a topic that has a read fence. The
+/// source need not know such a group.
+fn add_fenced_groups(
+    facts: &MirrorFacts<'_>,
+    is_compared: impl Fn(&&Arc<str>) -> bool,
+    comparison: &mut ClusterComparison,
+) {
+    let fences = facts.states.read_fences(facts.mirror);
+    if fences.is_empty() {
+        return;
+    }
+
+    let on_destination = &facts.details.groups.destination;
+    if on_destination.coverage.is_err() {
+        comparison.unread.insert(Area::Groups);
+    }
+    let unread = on_destination.listed.unknown().keys();
+    comparison.unread_groups.extend(unread.cloned());
+
+    let known = on_destination.listed.known().iter();
+    for (group, state) in known.filter(|(group, _)| is_compared(group)) {
+        let Some(active) = &state.active else {
+            continue;
+        };
+
+        // A group that the fence has stopped from the start has neither offsets nor, at times, an
+        // assignment.
+        let consumed = active.topics().union(&active.subscribed);
+        let fenced = consumed.filter(|topic| fences.contains_key(*topic));
+        let found = fenced.filter_map(|topic| fenced_group(facts, group, state, topic));
+        comparison.differences.extend(found);
+    }
+}
+
+fn fenced_group(
+    facts: &MirrorFacts<'_>,
+    group: &Arc<str>,
+    state: &GroupState,
+    topic: &Arc<str>,
+) -> Option<ClusterDifference> {
+    let readers = state.active.as_ref()?;
+
+    // `members_on_both` reports such a group at once.
+    let on_source = facts.details.groups.source.require(group);
+    if on_source.is_ok_and(|source| source.readers_of(topic).is_some()) {
+        return None;
+    }
+
+    let is_at_end = |partition: TopicPartition| {
+        let log = facts.log(Side::Destination, &partition);
+        log.is_ok_and(|log| state.offset(&partition).unwrap_or(0).max(*log.start()) >= *log.end())
+    };
+    let offsets = state
+        .offsets
+        .get(topic)
+        .into_iter()
+        .flat_map(BTreeMap::values)
+        .copied();
+    let standby_readers = &facts.setup.mirror.policy.standby_readers;
+
+    fenced_group_difference(FencedGroup {
+        group,
+        topic,
+        members: format!(
+            "{} on {}",
+            members_in_words(&readers.members),
+            facts.destination.name()
+        ),
+        offset_sum: offsets.fold(0, i64::saturating_add),
+        is_caught_up: facts
+            .destination
+            .listed_partitions(topic)
+            .into_iter()
+            .all(is_at_end),
+        has_standby_readers: standby_readers.texts().next().is_some(),
+    })
 }
 
 fn hidden_groups(facts: &MirrorFacts<'_>) -> Result<Option<ClusterDifference>, Unread> {

@@ -136,6 +136,9 @@ pub(crate) struct State {
     pub(crate) acls: BTreeSet<AclRule>,
     /// ACLs that the controller has, but that the brokers do not list yet.
     pub(crate) unshown_acls: BTreeSet<AclRule>,
+    /// The next producer ID, if they are handed out in order, as Kafka does. Otherwise they are
+    /// random.
+    pub(crate) next_producer_id: Option<i64>,
     /// The number of filters in all DeleteAcls requests. Each costs a scan of all ACLs.
     pub(crate) deletion_filters: usize,
     /// The applications use this cluster, so no mirror may append to their topics.

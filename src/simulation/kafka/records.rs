@@ -589,9 +589,12 @@ impl State {
         }
     }
 
-    pub(super) fn init_producer_id(&self, _: InitProducerIdRequest) -> InitProducerIdResponse {
+    pub(super) fn init_producer_id(&mut self, _: InitProducerIdRequest) -> InitProducerIdResponse {
+        let counted = self.next_producer_id;
+        self.next_producer_id = counted.map(|id| id + 1);
+
         InitProducerIdResponse {
-            producer_id: ProducerId(random::<u32>().into()),
+            producer_id: ProducerId(counted.unwrap_or_else(|| random::<u32>().into())),
             producer_epoch: ProducerEpoch(0),
             ..InitProducerIdResponse::default()
         }

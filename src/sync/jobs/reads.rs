@@ -98,7 +98,8 @@ impl LastReads {
     }
 
     pub(super) fn compared_producer_ids(&mut self, warning: Option<ClusterDifference>) {
-        self.has_readiness_change |= warning.is_some() != self.producer_ids.is_some();
+        let [new, old] = [&warning, &self.producer_ids].map(|one| Some(&one.as_ref()?.subject));
+        self.has_readiness_change |= new != old;
         self.producer_ids = warning;
     }
 
