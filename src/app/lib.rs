@@ -18,7 +18,6 @@ mod service;
 mod signals;
 mod state_watch;
 mod state_watermarks;
-mod systemd;
 mod verdict_watch;
 mod verdicts;
 mod view;
@@ -92,7 +91,7 @@ pub async fn run(config: Config, path: PathBuf) -> Result<(), AppError> {
         state_topic = config.state.topic.as_str(),
         "started"
     );
-    systemd::notify_ready();
+    truemirror_host::systemd::notify_ready();
 
     let outcome = tokio::select! {
         name = signals.next() => {

@@ -155,5 +155,6 @@ pub const FOLLOW_HELP: &str = "\
 Examples:
   truemirror follow --url http://east:9495 --url http://west:9495 \\
     --state-file active.json -- ./point-dns
-  truemirror follow --url https://east:9495 --url https://west:9495 --token-file token \\
+  truemirror follow --url https://east:9495 --token-file east-token \\
+    --url https://west:9495 --token-file west-token \\
     --topic orders --state-file orders.json -- ./point-dns orders.kafka.example.org";

@@ -356,7 +356,7 @@ fn follow(args: &FollowArgs) -> Result<u8, Reported> {
     start_logging(&log).map_err(failed)?;
 
     let following = runtime()?.block_on(crate::follow::follow(args));
-    following.map_err(|error| bad_config(chain(&error)))?;
+    following.map_err(|error| fail(error.exit_code(), chain(&error)))?;
     Ok(exit::DONE)
 }
 

@@ -1,10 +1,12 @@
 //! The interface to the host machine: listening ports, clocks, random numbers, worker threads and
 //! standard streams. The other crates go through this one, so that a deterministic simulation can
-//! replace all of these on its own thread.
+//! replace all of these on its own thread. It also finds programs, and notifies systemd.
 
+pub mod programs;
 pub mod random;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated;
+pub mod systemd;
 pub mod workers;
 
 use std::io::{self, Write};

@@ -3,7 +3,9 @@
 //! proxy at the active cluster this way. This file has the polling loop;
 //! `domain::failback::follower` chooses the cluster from the responses.
 
+mod announcer;
 mod memory;
+mod process_group;
 mod sites;
 mod user_command;
 
@@ -14,17 +16,20 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 use tokio::time::sleep;
-use tracing::{error, info, warn};
+use tracing::error;
 use truemirror_config::is_topic_name;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::follower::{Follower, FollowerStatus};
+use truemirror_host::{programs, systemd};
 use truemirror_kafka::network::http::parse_url;
-use truemirror_security::SecretError;
 
+use self::announcer::keep_announcing;
 use self::memory::{StateFile, StateFileError};
-use self::sites::Sites;
+use self::sites::{Sites, TokenError};
 use self::user_command::Announcement;
+use crate::exit;
 
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -40,9 +45,10 @@ pub struct FollowArgs {
     /// The file in which the last choice outlasts a restart
     #[arg(long, value_name = "FILE")]
     pub state_file: PathBuf,
-    /// A file with the token of http.token_file
-    #[arg(long, value_name = "FILE")]
-    pub token_file: Option<PathBuf>,
+    /// A file with the token of http.token_file; give one for all sites, or one for each --url in
+    /// the same order
+    #[arg(long = "token-file", value_name = "FILE")]
+    pub token_files: Vec<PathBuf>,
     /// The CAs of HTTPS endpoints. Default: the system's CAs
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
@@ -71,10 +77,25 @@ fn topic_name(text: &str) -> Result<String, &'static str> {
 pub(crate) enum FollowError {
     #[error(transparent)]
     StateFile(#[from] StateFileError),
-    #[error("cannot read --token-file")]
-    Token(#[from] SecretError),
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    #[error(
+        "the command {} does not exist, or this user may not execute it; check its path and its \
+         permissions, and pass its arguments as separate words",
+        .0.display()
+    )]
+    MissingCommand(OsString),
     #[error("cannot listen for signals")]
     Signals(#[from] io::Error),
+}
+
+impl FollowError {
+    pub(crate) const fn exit_code(&self) -> u8 {
+        match self {
+            Self::Token(TokenError::Count { .. }) => exit::USAGE,
+            _ => exit::BAD_CONFIG,
+        }
+    }
 }
 
 /// Runs until SIGTERM or SIGINT.
@@ -82,25 +103,47 @@ pub(crate) async fn follow(args: &FollowArgs) -> Result<(), FollowError> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let sites = Sites::new(args)?;
+    if let Some(program) = args.command.first()
+        && programs::is_missing(program)
+    {
+        return Err(FollowError::MissingCommand(program.clone()));
+    }
     let memory = StateFile::open(&args.state_file, args.topic.clone())?;
+    systemd::notify_ready();
 
+    let (latest_sender, latest) = watch::channel(None);
+    let (applied_sender, applied) = watch::channel(None);
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
-        () = poll(sites, memory, &args.command) => {}
+        () = poll(sites, memory, latest_sender, applied) => {}
+        () = keep_announcing(&args.command, latest, applied_sender) => {}
     }
     Ok(())
 }
 
-async fn poll(mut sites: Sites, mut memory: StateFile, command: &[OsString]) {
+/// Publishes what the command must be told in `latest`, and reports `applied` to the sites.
+async fn poll(
+    mut sites: Sites,
+    mut memory: StateFile,
+    latest: watch::Sender<Option<Announcement>>,
+    mut applied: watch::Receiver<Option<i64>>,
+) {
     let mut follower = Follower {
         choice: memory.choice(),
     };
     let mut last_outlook = FollowerStatus::Settled;
-    let mut announced = None;
 
     loop {
-        let outlook = follower.observe(&sites.ask().await);
+        // A switch or failover waits for the applied generation. So a new one starts the next poll
+        // at once, even while this poll waits for a dead site.
+        let generation = *applied.borrow_and_update();
+        let answers = tokio::select! {
+            answers = sites.ask(generation) => answers,
+            Ok(()) = applied.changed() => continue,
+        };
+
+        let outlook = follower.observe(&answers);
         if outlook == FollowerStatus::Conflict && last_outlook != outlook {
             error!(
                 "the sites disagree with each other or with the last choice, so the address stays \
@@ -116,34 +159,13 @@ async fn poll(mut sites: Sites, mut memory: StateFile, command: &[OsString]) {
             error!(error = %chain(&error), "a restart may return to an older choice");
         }
 
-        let due = follower.choice.clone().map(|choice| Announcement {
+        latest.send_replace(follower.choice.clone().map(|choice| Announcement {
             choice,
             is_moving: outlook == FollowerStatus::Moving,
-        });
-        if let Some(due) = due.filter(|due| announced.as_ref() != Some(due)) {
-            // A failed command may have done part of its work. `announced` is then `None`, so the
-            // command runs again in the next poll, even if the choice returns to the previous
-            // cluster.
-            announced = announce(due, command).await;
-        }
-        sleep(POLL_PAUSE).await;
-    }
-}
-
-/// Runs the user's command, and returns the announcement if the command has succeeded.
-async fn announce(announcement: Announcement, command: &[OsString]) -> Option<Announcement> {
-    let state = announcement.state();
-    let cluster = &announcement.choice.cluster;
-    let generation = announcement.choice.generation;
-
-    match announcement.run(command).await {
-        Ok(()) => {
-            info!(state, cluster, generation, "the command has succeeded");
-            Some(announcement)
-        }
-        Err(error) => {
-            warn!(state, cluster, error = %chain(&error), "the command has failed, retrying");
-            None
+        }));
+        tokio::select! {
+            () = sleep(POLL_PAUSE) => {}
+            Ok(()) = applied.changed() => {}
         }
     }
 }

@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use tokio::process::Command;
 use tokio::time::timeout;
+use tracing::warn;
 use truemirror_domain::failback::follower::Choice;
+
+use super::process_group::ProcessGroup;
 
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
@@ -25,7 +28,7 @@ pub(super) enum CommandError {
 
 /// What one run of the command is told: the chosen cluster, and whether the topics are in the
 /// middle of moving to the other cluster.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Announcement {
     pub(super) choice: Choice<String>,
     pub(super) is_moving: bool,
@@ -36,22 +39,41 @@ impl Announcement {
         if self.is_moving { "moving" } else { "active" }
     }
 
-    pub(super) async fn run(&self, command: &[OsString]) -> Result<(), CommandError> {
-        let mut words = command.iter();
-        let mut child = Command::new(words.next().cloned().unwrap_or_default())
+    /// Kills the command and its children if it fails, if it times out, or if this future is dropped.
+    pub(super) async fn run(&self, words: &[OsString]) -> Result<(), CommandError> {
+        let mut words = words.iter();
+        let mut command = Command::new(words.next().cloned().unwrap_or_default());
+        command
             .args(words)
             .env("TRUEMIRROR_STATE", self.state())
             .env("TRUEMIRROR_CLUSTER", &self.choice.cluster)
             .env("TRUEMIRROR_GENERATION", self.choice.generation.to_string())
+            .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()?;
+            .kill_on_drop(true);
 
-        let status = timeout(TIME_LIMIT, child.wait()).await;
-        let status = status.map_err(|_| CommandError::TimedOut)??;
-        if !status.success() {
-            return Err(CommandError::Failed(status));
+        // A minimal image may have no shell. The address must move there too.
+        let group = ProcessGroup::create_for(&mut command).inspect_err(|error| {
+            warn!(%error, "cannot start /bin/sh, so the command's children will not be killed with it");
+        });
+        let outcome = run_to_end(command).await;
+
+        match (group, &outcome) {
+            // The command may have started a proxy on purpose.
+            (Ok(group), Ok(())) => group.release().await,
+            (Ok(group), Err(_)) => group.kill().await,
+            (Err(_), _) => {}
         }
-        Ok(())
+        outcome
     }
+}
+
+async fn run_to_end(mut command: Command) -> Result<(), CommandError> {
+    let mut child = command.spawn()?;
+    let status = timeout(TIME_LIMIT, child.wait()).await;
+    let status = status.map_err(|_| CommandError::TimedOut)??;
+    if !status.success() {
+        return Err(CommandError::Failed(status));
+    }
+    Ok(())
 }

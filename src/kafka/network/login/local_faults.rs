@@ -2,18 +2,14 @@
 //! first connection would. This finds local problems, such as a missing file, early. It uses no
 //! network, and does not run a token command.
 
-use std::env;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use truemirror_config::{ClientTls, KerberosLogin, Sasl, SecretSource, Security, TokenOrigin};
+use truemirror_host::programs;
 use truemirror_security::{FileError, TlsClient, client_files, read_secret};
 
 pub use super::kerberos::enctypes_fault;
-
-/// The bits of a mode that let the owner, the group or others run a file.
-const EXECUTABLE: u32 = 0o111;
 
 /// The local problems that would make every connection with these settings fail. Uses blocking file
 /// I/O.
@@ -85,18 +81,8 @@ impl Input<'_> {
 }
 
 fn program_fault(program: &str) -> Option<FileError> {
-    let is_program = |path: &Path| {
-        let file = path.metadata();
-        file.is_ok_and(|file| file.is_file() && file.permissions().mode() & EXECUTABLE != 0)
-    };
-    let is_found = if program.contains('/') {
-        is_program(Path::new(program))
-    } else {
-        env::split_paths(&env::var_os("PATH")?).any(|place| is_program(&place.join(program)))
-    };
-
     // The message does not quote the command. If the whole command line was configured as one
     // element, it can contain a secret.
     let message = "the first element of oauth_token_command is not an executable program";
-    (!is_found).then(|| FileError::of(message))
+    programs::is_missing(program.as_ref()).then(|| FileError::of(message))
 }

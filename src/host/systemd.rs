@@ -14,7 +14,7 @@ use tracing::warn;
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Does nothing outside a unit with `Type=notify`.
-pub(crate) fn notify_ready() {
+pub fn notify_ready() {
     if let Some(socket) = std::env::var_os("NOTIFY_SOCKET")
         && let Err(error) = send_ready(&socket)
     {
