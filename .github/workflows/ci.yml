@@ -20,8 +20,8 @@ jobs:
     # As root on Debian, .ci/run installs the missing packages itself.
     container:
       image: rust:1.95.0-bookworm
-      # The tests kill processes, which need a reaper. Chromium needs shared memory.
-      options: --init --shm-size 1g
+      # The tests kill processes, which need a reaper. Chromium needs shared memory. Some tests need mount namespaces.
+      options: --init --privileged --shm-size 1g
     steps:
       - uses: actions/checkout@v5
         with:

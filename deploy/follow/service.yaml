@@ -1,5 +1,5 @@
 # One bootstrap address for both clusters of a pair: docs/guide/one-address.md
-# Run truemirror follow with point-service as this service account, and keep its state file on a persistent volume.
+# follower.yaml runs truemirror follow as this service account, which may change only this Service.
 apiVersion: v1
 kind: Service
 metadata:

@@ -3,6 +3,7 @@
 mod config_file;
 mod distance;
 mod follow;
+mod follow_examples;
 mod from_mirrormaker;
 mod grants;
 mod init;
