@@ -73,6 +73,8 @@ fn packages_contain_the_program_man_pages_completions_unit_and_sbom() {
         "copyright",
         "man1/truemirror-init.1.gz",
         "completions/_truemirror",
+        "examples/truemirror-follow.service",
+        "examples/follow/point-haproxy",
     ] {
         assert!(unpacked.join(name).is_file(), "{name}");
     }
@@ -141,13 +143,17 @@ fn assert_completions_work(tree: &Path) {
 }
 
 fn assert_unit_starts_installed_binary(tree: &Path) {
-    let unit = fs::read_to_string(tree.join("lib/systemd/system/truemirror.service")).unwrap();
-    let start = unit
-        .lines()
-        .find_map(|line| line.strip_prefix("ExecStart=/"));
-    let program = start.unwrap().split(' ').next().unwrap();
-    assert!(tree.join(program).is_file(), "{program}");
-    assert!(!unit.contains("target/release"), "{unit}");
+    let read_unit = |name| fs::read_to_string(tree.join("lib/systemd/system").join(name)).unwrap();
+    for unit in ["truemirror.service", "truemirror-follow.service"].map(read_unit) {
+        let start = unit
+            .lines()
+            .find_map(|line| line.strip_prefix("ExecStart=/"));
+        let program = start.unwrap().split(' ').next().unwrap();
+        assert!(tree.join(program).is_file(), "{program}");
+        assert!(!unit.contains("target/release"), "{unit}");
+    }
+
+    let unit = read_unit("truemirror.service");
     // A minimal Debian has no /bin/kill.
     assert!(unit.contains("\nExecReload=/bin/kill "), "{unit}");
     let control = fs::read_to_string(tree.join("DEBIAN/control")).unwrap();

@@ -1,5 +1,5 @@
-//! Tests the systemd unit: its sandboxing and its commands. Needs `systemd-analyze`, but no running
-//! systemd.
+//! Tests the systemd units: their sandboxing and their commands. Needs `systemd-analyze`, but no
+//! running systemd.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,6 +12,10 @@ use truemirror_terminal::arguments::DEFAULT_CONFIG;
 
 fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("deploy/systemd/truemirror.service")
+}
+
+fn follower_path() -> PathBuf {
+    path().with_file_name("truemirror-follow.service")
 }
 
 /// The settings in force, as (name, value).
@@ -146,17 +150,46 @@ fn the_system_call_filter_lets_a_token_command_run() {
     }
 }
 
+#[test]
+fn the_follower_unit_and_its_sample_arguments_match_the_program_and_haproxy() {
+    let unit = fs::read_to_string(follower_path()).unwrap();
+    let value = |name: &str| unit.lines().find_map(|line| line.strip_prefix(name));
+    let (_, sample) = unit.split_once("FOLLOW_ARGUMENTS=\"").unwrap();
+    let sample = sample.split_once('"').unwrap().0.replace("\\\n#", "");
+
+    let start = value("ExecStart=").unwrap();
+    let start = start.replace("$FOLLOW_ARGUMENTS", &sample);
+    let line = CommandLine::try_parse_from(start.split_whitespace()).unwrap();
+    let truemirror_cli::Command::Follow(args) = line.command else {
+        panic!("not follow: {start}");
+    };
+
+    let writable = PathBuf::from("/var/lib").join(value("StateDirectory=").unwrap());
+    let (map, socket) = (PathBuf::from(&args.command[1]), args.command[2].display());
+    assert!(args.state_file.starts_with(&writable) && map.starts_with(&writable));
+
+    let haproxy = path().with_file_name("../follow/haproxy.cfg");
+    let haproxy = fs::read_to_string(haproxy).unwrap();
+    let user = value("User=").unwrap();
+    assert!(haproxy.contains(&format!("stats socket {socket} user {user} ")));
+    assert!(haproxy.contains(&format!("map({})", map.display())));
+}
+
 /// systemd rates the exposure of a unit from 0 (best) to 10. Needs version 250 or later.
 #[test]
 fn systemd_rates_the_exposure_as_low() {
-    let output = Command::new("systemd-analyze")
-        .args(["security", "--offline=true", "--threshold=20", "--no-pager"])
-        .arg(path())
-        .output()
-        .expect("systemd-analyze is not on the PATH; tests/run installs it");
-    let stdout = String::from_utf8_lossy(&output.stdout);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{stdout}{stderr}");
-    assert!(stdout.contains(" OK "), "{stdout}");
-    assert!(!stderr.contains("truemirror.service:"), "{stderr}");
+    for unit in [path(), follower_path()] {
+        let output = Command::new("systemd-analyze")
+            .args(["security", "--offline=true", "--threshold=20", "--no-pager"])
+            .arg(unit)
+            .output()
+            .expect("systemd-analyze is not on the PATH; tests/run installs it");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{stdout}{stderr}");
+        assert!(stdout.contains(" OK "), "{stdout}");
+        for name in ["truemirror.service:", "truemirror-follow.service:"] {
+            assert!(!stderr.contains(name), "{stderr}");
+        }
+    }
 }
