@@ -58,3 +58,20 @@ fn producer_ids_that_may_collide_between_clusters_need_action_but_block_no_switc
     )];
     assert_cases(Scene::healthy, status, cases);
 }
+
+#[test]
+fn a_missing_or_stuck_follower_needs_action_but_blocks_no_switch() {
+    let cases: &[Case] = &[
+        (
+            "no poll",
+            |scene| scene.note_lasting(Kind::FollowerMissing, None, Some("m")),
+            &["task no-follower"],
+        ),
+        (
+            "a command that fails",
+            |scene| scene.note_lasting(Kind::FollowerBehind, None, Some("m")),
+            &["task no-follower"],
+        ),
+    ];
+    assert_cases(Scene::healthy, status, cases);
+}
