@@ -70,6 +70,16 @@ impl Page {
     }
 }
 
+/// The first block of settings on the page `name` that has these words.
+pub(super) fn settings_on(name: &str, words: &str) -> String {
+    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(name)).unwrap();
+    let starts = text.split("```toml\n").skip(1);
+    let mut blocks = starts.map(|rest| rest.split_once("```").unwrap().0);
+
+    let block = blocks.find(|block| block.contains(words));
+    block.expect(words).to_owned()
+}
+
 impl Step {
     /// Replaces the output that the page shows.
     pub(super) fn write_output(&self, output: &str) {

@@ -45,8 +45,8 @@ impl SecuredPair {
             options
         };
         let (mut east, mut west) = tokio::join!(
-            Site::start_with("east", &[], default_access),
-            Site::start("west", &[])
+            Site::start_with("east", &["app"], default_access),
+            Site::start("west", &["app"])
         );
         tokio::join!(
             east.add_bystander(on_east),

@@ -147,13 +147,18 @@ impl Terminal {
         Running(process::spawn_logged("bash", &arguments, &self.path(log)))
     }
 
+    /// Replaces the example values of the manual.
+    pub(super) fn with_real_values(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for alias in &self.aliases {
+            text = text.replace(&alias.example, &alias.real);
+        }
+        text
+    }
+
     /// A script that runs the line in the directory, with the real values.
     fn script(&self, line: &str) -> String {
-        let mut line = line.to_owned();
-        for alias in &self.aliases {
-            line = line.replace(&alias.example, &alias.real);
-        }
-
+        let line = self.with_real_values(line);
         format!(
             "set -eo pipefail; exec 2>&1; cd '{}'; unset RUST_LOG
             export PATH=\"$PWD:$PATH\" TRUEMIRROR_CONFIG=\"$PWD/{CONFIG}\" NO_COLOR=1 SHELL=/bin/sh
