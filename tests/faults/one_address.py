@@ -1,21 +1,19 @@
 """The scenario in which running clients follow each move through HAProxy. MirrorMaker 2 has no counterpart."""
 
-import re
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
 from pathlib import Path
 
 from clusters import make_certificate
-from processes import REPOSITORY, end, free_ports, start, wait_until
+from processes import wait_until
 from programs import Programs
 from report import Chapter, progress
+from shared_address import SharedAddress
 from shared_clients import CONSUMERS, SharedClients
 from sites import Site
 from truemirror import Truemirror
 from workload import TIMEOUT, Workload
 
-EXAMPLES = REPOSITORY / "deploy/follow"
 SHARED_NAME = "localhost"
 TOPIC = "tm-orders"
 PARTITIONS = 2
@@ -34,7 +32,8 @@ class Damage(Exception):
 def one_address(programs: Programs, chapter: Chapter, directory: Path) -> None:
     """Java and librdkafka clients know only the address of an HAProxy, which `truemirror follow` points to the active cluster. They use
     TLS with a shared name, and are restarted only when they exit. They run through a switch, a failover, the return of the old site, a
-    replay and a failback."""
+    replay and a failback. While the old site is down, HAProxy cannot resolve its brokers' names, and is restarted. `follow` is killed
+    before the failback, and started again when that command has ended."""
     damage = Moves(programs, chapter, directory, has_setting=True).play()
     chapter.add_result_without_counts("One address", Truemirror.name, damage or "no record lost or skipped, and no client left behind")
     if damage:
@@ -52,8 +51,6 @@ class Moves:
     def __init__(self, programs: Programs, chapter: Chapter, directory: Path, has_setting: bool) -> None:
         self.chapter = chapter
         self.directory = directory
-        # A killed HAProxy would leave its workers behind.
-        self.clean_up = ExitStack()
 
         self.tools = programs.clients.start(directory / "tools.log", log_level="WARN")
         keystore = make_certificate(directory, SHARED_NAME)
@@ -65,8 +62,8 @@ class Moves:
         settings = f"policy.shared_address = {str(has_setting).lower()}\npolicy.fence_standby = true\n"
         self.truemirror = Truemirror(programs.truemirror, self.workload, self.east, self.west, directory, settings)
 
-        [self.port] = free_ports(1)
-        self.clients = SharedClients(programs.kafka, f"{SHARED_NAME}:{self.port}", directory / "tls.crt", TOPIC, directory)
+        self.address = SharedAddress(self.truemirror, directory)
+        self.clients = SharedClients(programs.kafka, f"{SHARED_NAME}:{self.address.port}", directory / "tls.crt", TOPIC, directory)
 
     def play(self) -> str:
         """Returns the damage in words, which is empty if there is none."""
@@ -79,12 +76,10 @@ class Moves:
             self.bring_back_standby()
             self.chapter.add_action(Truemirror.name, self.truemirror.replay(self.active, [TOPIC]))
 
-            self.move("failback", self.truemirror.switch)
+            self.move("failback", self.switch_without_follower)
             self.judge()
         except Damage as damage:
             return str(damage)
-        finally:
-            self.clean_up.close()
         return ""
 
     def set_up(self) -> None:
@@ -98,7 +93,7 @@ class Moves:
             self.truemirror.start(site)
 
         progress("starting HAProxy, truemirror follow and the clients")
-        self.start_shared_address()
+        self.address.start()
         self.clients.start_java("idempotent-1", "idempotent-2", "idempotent-3", "transactional")
         self.clients.start_librdkafka("idempotent-1", "idempotent-2")
         self.clients.start_java(*CONSUMERS)
@@ -107,24 +102,6 @@ class Moves:
         waiting = self.wait_for_clients(time.time())
         assert not waiting, f"these clients have not begun to work: {waiting}"
         self.wait_until_protected()
-
-    def start_shared_address(self) -> None:
-        """Uses the examples as they are, apart from paths and addresses."""
-        map_file, pid_file, config = (self.directory / name for name in ("kafka.map", "haproxy.pid", "haproxy.cfg"))
-        text = (EXAMPLES / "haproxy.cfg").read_text().replace("0.0.0.0:9093", f"127.0.0.1:{self.port}")
-        ports = {site.name: site.cluster.tls_ports for site in (self.east, self.west)}
-        text = re.sub(r"kafka-(\w+)-(\d):9093", lambda found: f"127.0.0.1:{ports[found[1]][int(found[2]) - 1]}", text)
-        config.write_text(text.replace("/var/lib/haproxy/kafka.map", str(map_file)))
-        map_file.touch()
-
-        haproxy = start(["haproxy", "-W", "-f", config, "-p", pid_file], self.directory / "haproxy.log")
-        self.clean_up.callback(end, haproxy, TIMEOUT)
-        wait_until("HAProxy", TIMEOUT, lambda: "Loading success" in (self.directory / "haproxy.log").read_text(), 0.1)
-
-        urls = [f"--url=http://127.0.0.1:{self.truemirror.hosts[site][0].http_port}" for site in (self.east, self.west)]
-        start([self.truemirror.program, "follow", *urls, "--state-file", self.directory / "follow.json",
-               "--", EXAMPLES / "point-haproxy", map_file, pid_file], self.directory / "follow.log")
-        wait_until("the first choice of a cluster", TIMEOUT, map_file.read_text, 0.2)
 
     def wait_until_protected(self) -> None:
         def is_protected() -> bool:
@@ -157,6 +134,13 @@ class Moves:
                    f"after its start; {restarted} of them had exited")
         self.chapter.add_summary(f"{name} to {self.active.name}", Truemirror.name, summary)
 
+    def switch_without_follower(self, standby: Site) -> None:
+        """The new follower must catch up with a move that it has not seen."""
+        progress("killing truemirror follow")
+        self.address.kill_follower()
+        self.truemirror.switch(standby)
+        self.address.start_follower(self.directory / "follow-restarted.log")
+
     def exits(self) -> dict[str, int]:
         self.clients.refresh()
         return {name: self.clients.events[name].exits for name in self.clients.names}
@@ -172,12 +156,14 @@ class Moves:
         for broker in self.active.brokers:
             self.active.kill(broker)
         self.truemirror.kill(self.active)
+        self.address.lose_names(remaining=self.standby)
 
     def bring_back_standby(self) -> None:
         # New producers get the next IDs of this cluster, while those that have followed keep the IDs of the other one.
         self.clients.start_java(*(f"late-idempotent-{number}" for number in range(1, 5)))
 
         progress(f"restarting {self.standby.name}")
+        self.address.resolve_only(self.east, self.west)
         for broker in self.standby.brokers:
             self.standby.restart(broker)
         for link in self.east.links + self.west.links:
