@@ -103,6 +103,22 @@ fn the_readme_is_short_and_links_to_every_page() {
     }
 }
 
+#[test]
+fn the_protocol_page_lists_every_call_with_its_key() {
+    let page = read("docs/reference/protocol.md");
+    let declaration = Regex::new(r#""(\w+)" key (\d+)"#).unwrap();
+
+    let mut calls = 0;
+    for file in files("src/wire/mirror_rpc", &[".rs"]) {
+        for found in declaration.captures_iter(&read(&file)) {
+            let row = format!("| {} | {} |", &found[2], &found[1]);
+            assert!(page.contains(&row), "add {row} to the page");
+            calls += 1;
+        }
+    }
+    assert!(calls > 0, "the calls are no longer declared in this form");
+}
+
 /// The anchors that GitHub gives to the headings of a page.
 fn anchors(page: &str) -> BTreeSet<String> {
     let (text, _) = split_code_blocks(page);
