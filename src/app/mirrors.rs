@@ -187,6 +187,9 @@ impl Mirrors {
             .group
             .set_config_fingerprint(self.config.fingerprint());
         info!(
+            command = "reload",
+            site = self.config.site_name(),
+            result = "done",
             ?added,
             ?changed,
             ?removed,

@@ -28,7 +28,7 @@ use crate::call::{call, exit_code_of};
 use crate::drill::{DrillArgs, DrillError};
 use crate::follow::FollowArgs;
 use crate::logging::journal::write_error;
-use crate::logging::start_logging;
+use crate::logging::{start_daemon_logging, start_logging};
 use crate::operate::command_report::{CommandReport, ERRORS_AND_REPORT};
 use crate::replay::{ReplayArgs, ReplayCommandError};
 use crate::user::UserArgs;
@@ -414,13 +414,16 @@ fn prepare(
     level: Option<&str>,
 ) -> Result<(Config, Runtime), Reported> {
     let config = Config::load(&args.config, site).map_err(bad_config)?;
-    let mut log = config.log.clone();
-    if let Some(level) = level {
-        log.level = level.to_owned();
-    }
+    let started = match level {
+        None => start_daemon_logging(&config.log),
+        Some(level) => start_logging(&Log {
+            level: level.to_owned(),
+            ..config.log.clone()
+        }),
+    };
+    started.map_err(bad_config)?;
 
-    start_logging(&log).map_err(bad_config)?;
-    hide_records(log.hide_records);
+    hide_records(config.log.hide_records);
     Ok((config, runtime()?))
 }
 

@@ -3,6 +3,7 @@
 //! server, and limits the connections to a port, in total and per address.
 
 mod certificate;
+mod client_name;
 mod connection_limit;
 mod jks;
 mod key_pair;
@@ -16,6 +17,7 @@ mod users;
 mod watched;
 
 pub use self::certificate::CertificateFacts;
+pub use self::client_name::client_name;
 pub use self::connection_limit::{ConnectionLimit, ConnectionLimitError, ConnectionPermit};
 pub use self::secret::{Secret, SecretError, read_secret};
 pub use self::store::{Store, store_kind};

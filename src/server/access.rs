@@ -21,6 +21,8 @@ pub struct ListenerSecurity {
 pub(super) enum Access {
     /// Any client: the listener has no users.
     Anybody,
+    /// A client with a trusted certificate, if the listener has no users. It has every role.
+    Certificate { name: Arc<str> },
     /// A user, as defined in the users file at the time of authentication.
     User {
         name: Arc<str>,
@@ -49,7 +51,7 @@ impl Access {
     /// True for a user who authenticates with a password.
     pub(super) fn has_password(&self) -> bool {
         match self {
-            Self::Anybody => false,
+            Self::Anybody | Self::Certificate { .. } => false,
             Self::User { user, .. } => user.credential.is_some(),
         }
     }
@@ -58,7 +60,7 @@ impl Access {
     pub(super) fn name(&self) -> &str {
         match self {
             Self::Anybody => "anybody",
-            Self::User { name, .. } => name,
+            Self::Certificate { name } | Self::User { name, .. } => name,
         }
     }
 
@@ -66,7 +68,7 @@ impl Access {
     /// authenticating.
     pub(super) fn roles(&self) -> Option<Roles> {
         match self {
-            Self::Anybody => Some(Roles::EVERY),
+            Self::Anybody | Self::Certificate { .. } => Some(Roles::EVERY),
             Self::User { name, user, users } => {
                 let same = users.last()?.get(name)? == &**user;
                 same.then_some(user.roles)

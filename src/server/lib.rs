@@ -44,7 +44,7 @@ use tracing::{debug, info, warn};
 use truemirror_config::Limits;
 use truemirror_host::{Listener, Stream};
 use truemirror_metrics::Metrics;
-use truemirror_security::{ConnectionLimit, TlsServer};
+use truemirror_security::{ConnectionLimit, TlsServer, client_name};
 
 use self::access::Access;
 pub use self::access::ListenerSecurity;
@@ -255,10 +255,12 @@ async fn accept_connection<S: Service>(
         }
     };
 
-    if let Some(certificate) = TlsServer::shown(&stream)
-        && let Some(users) = &security.users
-        && let Some(access) = Access::by_certificate(&certificate.common_name, users)
-    {
+    let certified = match &security.users {
+        Some(users) => TlsServer::shown(&stream)
+            .and_then(|certificate| Access::by_certificate(&certificate.common_name, users)),
+        None => client_name(&stream).map(|name| Access::Certificate { name: name.into() }),
+    };
+    if let Some(access) = certified {
         connection.dispatch.access = access;
         connection.serve(stream, None).await;
     } else {

@@ -1,6 +1,7 @@
 //! Sets up logging for the process, as text or JSON on standard error, and installs a hook that
 //! logs panics.
 
+mod audit;
 mod bursts;
 pub(crate) mod journal;
 mod targets;
@@ -10,16 +11,26 @@ use std::io::{self, IsTerminal};
 use std::panic;
 
 use tracing::error;
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Layer};
 use truemirror_config::{Log, LogFormat};
 
+use self::audit::WithAuditLines;
 use self::targets::{ReleasedTargets, directives_for_modules};
 
-/// Starts logging. `RUST_LOG` takes precedence over `log.level`. Fails if the directives are
-/// invalid.
+/// Starts the log of a command. `RUST_LOG` takes precedence over `log.level`. Fails if the
+/// directives are invalid.
 pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
+    start(log, false)
+}
+
+/// Like [`start_logging`], but writes the audit lines at any level.
+pub(crate) fn start_daemon_logging(log: &Log) -> Result<(), String> {
+    start(log, true)
+}
+
+fn start(log: &Log, keeps_audit_lines: bool) -> Result<(), String> {
     let rust_log = std::env::var("RUST_LOG").unwrap_or_default();
     let directives = if rust_log.is_empty() {
         &log.level
@@ -36,25 +47,32 @@ pub(crate) fn start_logging(log: &Log) -> Result<(), String> {
         std::thread::spawn(move || bursts.report());
     }
 
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let lines = tracing_subscriber::fmt::layer()
+        .log_internal_errors(true)
         .with_writer(journal::LogStream::new());
     let has_colours = io::stderr().is_terminal();
-    match log.format {
-        LogFormat::Text => builder
+    let lines = match log.format {
+        LogFormat::Text => lines
             .with_ansi(has_colours)
             .map_event_format(|format| ReleasedTargets::text(format.with_ansi(has_colours)))
-            .finish()
-            .with(bursts)
-            .init(),
-        LogFormat::Json => builder
+            .boxed(),
+        LogFormat::Json => lines
             .json()
             .flatten_event(true)
             .map_event_format(ReleasedTargets::json)
-            .finish()
-            .with(bursts)
-            .init(),
-    }
+            .boxed(),
+    };
+
+    let filter = if keeps_audit_lines {
+        WithAuditLines(filter).boxed()
+    } else {
+        filter.boxed()
+    };
+    tracing_subscriber::registry()
+        .with(lines)
+        .with(filter)
+        .with(bursts)
+        .init();
 
     panic::set_hook(Box::new(log_panic));
     Ok(())

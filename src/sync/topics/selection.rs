@@ -119,6 +119,7 @@ impl Selection {
 
         let states = context.states.clone();
         let mirror = Arc::clone(&context.mirror);
+        let site = context.destination.name().to_owned();
         Some(Effect::run(async move {
             let name = Arc::clone(&mirror);
             let topics = excluded.clone();
@@ -132,8 +133,10 @@ impl Selection {
 
             for (topic, stopped) in excluded.iter().zip(stopped) {
                 if stopped == Ok(true) {
+                    // This is a failover without a caller, so the audit line names its cause.
                     warn!(
-                        %mirror, %topic,
+                        command = "failover", site, user = "configuration file",
+                        result = "accepted", %mirror, %topic,
                         "topic is excluded by the configuration: truemirror is stopping it \
                          permanently, which makes it writable. With mirror.topics.on_unselected = \
                          \"keep\", only truemirror stop does that"

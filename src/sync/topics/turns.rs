@@ -236,7 +236,7 @@ impl Turns {
             let stopped = states.release_topics(&pairing, released).await;
             for topic in stopped.iter().flatten() {
                 warn!(
-                    mirror = %pairing.names.mirror, %topic,
+                    site = &*pairing.names.destination, mirror = %pairing.names.mirror, %topic,
                     "the config overrides on {} were removed while truemirror was not running, so \
                      clients may be using the topic. truemirror is stopping it and will not change \
                      either log; truemirror status shows the conflict",

@@ -243,7 +243,13 @@ async fn a_topic_excluded_by_a_reload_is_stopped_and_becomes_writable() {
         wait_all(daemon, &kept, PARTITIONS as usize, "MIRRORING").await;
     }
     wait_retention(destination, &left, "123456789").await;
-    let said = ["WARN", "excluded by the configuration", &*left];
+    let said = [
+        "WARN",
+        "excluded by the configuration",
+        "command=\"failover\"",
+        "user=\"configuration file\"",
+        &*left,
+    ];
     let said = [one.log_lines_with(&said), other.log_lines_with(&said)].concat();
     assert_eq!(said.len(), 1, "{said:#?}");
 

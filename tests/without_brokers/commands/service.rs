@@ -109,7 +109,9 @@ async fn a_reload_waits_until_a_referenced_password_file_exists() {
     daemon.assert_never_logged("configuration reloaded");
 
     fs::write(password, "secret").unwrap();
-    daemon.wait_logged(&["configuration reloaded"]).await;
+    daemon
+        .wait_logged(&["configuration reloaded", "command=\"reload\""])
+        .await;
     assert_eq!(daemon.metric(RELOADED, &[]).await, 1.0);
 }
 
