@@ -110,7 +110,11 @@ pub(super) async fn request_stop_verdict(
             verdict
         }
         // The failover request that follows will hit the same errors and report them.
-        Err(error @ (OperateError::Unreachable { .. } | OperateError::Config(_))) => StopVerdict {
+        Err(
+            error @ (OperateError::Unreachable { .. }
+            | OperateError::NoCredentials(_)
+            | OperateError::Config(_)),
+        ) => StopVerdict {
             uncertainty: Some(error.first_line()),
             ..StopVerdict::default()
         },

@@ -16,8 +16,8 @@ use truemirror_domain::error_chain::chain;
 use truemirror_kafka::network::connect::{Address, ConnectError};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_kafka::network::dial::Secured;
-use truemirror_kafka::network::errors::is_login_failure;
-use truemirror_kafka::network::peer::connect;
+use truemirror_kafka::network::errors::{LostReason, is_certificate_failure, is_login_failure};
+use truemirror_kafka::network::peer::{connect, lacks_credentials};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     COMMAND_CLIENT_ID, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
@@ -81,6 +81,16 @@ fn connect_failure(server: &Address, error: &ConnectError) -> String {
     }
 
     let advice = match error {
+        _ if is_certificate_failure(error) => {
+            "Provide the listener's CA and your credentials with --command-config FILE"
+        }
+        ConnectError::Setup { source, .. }
+            if matches!(source.lost_reason(), Some(LostReason::OtherProtocol(_))) =>
+        {
+            "If the listener uses TLS, provide its CA and your credentials with --command-config \
+             FILE\n\
+             If its listener.bind is a different address, add --server HOST:PORT"
+        }
         ConnectError::Setup { .. } | ConnectError::Tls { .. } => {
             "The port is open. A process closes new connections when it reaches \
              limits.connections, or half of that for one host.\n\
@@ -124,6 +134,14 @@ pub enum OperateError {
         /// The cause.
         source: ConnectError,
     },
+    /// The listener requires a password, and the command has none.
+    #[doc(hidden)]
+    #[error(
+        "truemirror at {0} requires credentials\n\
+         Nothing was changed. Provide a username and password, or the certificate of a user, with \
+         --command-config FILE"
+    )]
+    NoCredentials(Address),
     /// The port belongs to another program, or to an incompatible version.
     #[error(
         "{server} is not a compatible truemirror listener: {source}\n\
@@ -308,6 +326,10 @@ impl Server {
         let connection = connect(address, secured, client_id, timeout, &tasks)
             .await
             .map_err(unreachable)?;
+        if lacks_credentials(&connection, secured) {
+            return Err(OperateError::NoCredentials(address.clone()));
+        }
+
         Ok(Self {
             address: address.clone(),
             connection,

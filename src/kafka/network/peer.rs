@@ -8,7 +8,8 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
-use truemirror_wire::mirror_rpc::PEER_CLIENT_ID;
+use truemirror_wire::api::sasl::SaslHandshakeRequest;
+use truemirror_wire::mirror_rpc::{ListClusterMirrorsRequest, PEER_CLIENT_ID};
 use truemirror_wire::schema::Request;
 
 use crate::network::connect::{Address, ConnectError};
@@ -57,6 +58,14 @@ pub async fn connect(
     };
     let limit = time_limit.min(CONNECT_TIMEOUT);
     secured.dial(address, options, tasks, limit).await
+}
+
+/// True if the listener waits for a password that `secured` does not have. It would close the
+/// connection at the first request, without a response.
+pub fn lacks_credentials(connection: &Connection, secured: &Secured) -> bool {
+    // A broker offers SASL on every port. A listener offers it only to a client that needs it.
+    let is_listener = connection.offers::<ListClusterMirrorsRequest>(0);
+    is_listener && connection.offers::<SaslHandshakeRequest>(0) && secured.has_no_login()
 }
 
 type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;

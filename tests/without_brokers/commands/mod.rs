@@ -13,5 +13,6 @@ mod offline;
 mod operator;
 mod properties_file;
 mod run;
+mod secured_listener;
 mod service;
 mod user;
