@@ -23,6 +23,7 @@ use truemirror_domain::failback::polls::{Applied, Poll};
 
 use super::access::BearerToken;
 use super::history::History;
+use super::redaction::redact_json;
 use super::shared_report::SharedReport;
 use super::sources::{Readiness, Sources};
 use super::{page, peers, status_json};
@@ -119,7 +120,7 @@ impl Endpoint {
             "/api/v1/readiness" => {
                 let report = self.verdicts.read(self.sources.verdicts.as_ref()).await;
                 let json = report.unwrap_or(Bytes::from_static(br#"{"mirrors":[]}"#));
-                respond(StatusCode::OK, "application/json", json)
+                self.json(headers, move || Ok(json.into())).await
             }
             "/api/v1/applications" => {
                 let report = self
@@ -185,15 +186,15 @@ impl Endpoint {
         self.json(headers, encode).await
     }
 
-    /// Responds with JSON. Compresses it for clients that accept gzip, as browsers do, because the
-    /// JSON of 5,000 partitions takes megabytes.
+    /// Responds with JSON, without the data of records. Compresses it for clients that accept gzip,
+    /// as browsers do, because the JSON of 5,000 partitions takes megabytes.
     async fn json<F>(&self, headers: &HeaderMap, work: F) -> Response<Full<Bytes>>
     where
         F: FnOnce() -> Result<Vec<u8>, serde_json::Error> + Send + 'static,
     {
         let is_gzip = accepts_gzip(headers);
         let work = move || {
-            let bytes = work()?;
+            let bytes = redact_json(str::from_utf8(&work()?)?)?.into_bytes();
             if !is_gzip {
                 return Ok(bytes);
             }

@@ -8,6 +8,7 @@ mod endpoint;
 mod history;
 mod page;
 mod peers;
+mod redaction;
 mod shared_report;
 mod sources;
 mod status_json;

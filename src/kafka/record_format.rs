@@ -1,5 +1,6 @@
 //! Formats Kafka records for log lines and error messages, and compares two records field by field.
-//! The setting `log.hide_records` hides keys and values in this output.
+//! The setting `log.hide_records` hides keys and values in this output. The HTTP endpoint always
+//! removes them, so `http/redaction.rs` depends on this format.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

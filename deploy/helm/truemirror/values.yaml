@@ -47,6 +47,9 @@ config:
   http:
     bind: 0.0.0.0:9495
     insecure: true
+  log:
+    # Keeps the keys and values of records out of the log, the state topic and the output of commands.
+    hide_records: true
 
 # Existing Secrets. The entry NAME becomes the directory /etc/truemirror-NAME. truemirror reads changed files without a restart.
 secrets: {}

@@ -130,6 +130,7 @@ fn values_reach_the_program_and_the_pods() {
     let config = configuration(&all);
     assert_eq!(config.destination.bootstrap_servers.len(), 2);
     assert_eq!(config.state.replication_factor, 1);
+    assert!(config.log.hide_records);
     let [first, second] = &config.mirrors[..] else {
         panic!("{:?}", config.mirrors);
     };

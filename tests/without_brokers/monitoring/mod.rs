@@ -3,4 +3,5 @@
 mod alerts;
 mod board;
 mod pair_page;
+mod record_data;
 mod status_page;
