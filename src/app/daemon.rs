@@ -11,6 +11,7 @@ use futures::FutureExt;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tracing::warn;
 use truemirror_config::Config;
 use truemirror_coordinator::{CoordinatorParts, Coordinators, Handle, Sharing, StateTopic};
 use truemirror_domain::address::Address;
@@ -294,6 +295,13 @@ impl<'a> Startup<'a> {
         let service = mirror_service(view, status).in_group(&self.config.group.id);
         let options = ListenerOptions::new(&self.config.limits);
         let security = listener_security(&self.config.listener, self.metrics)?;
+        if self.config.listener.is_open_to_other_hosts() {
+            warn!(
+                bind = %self.config.listener.bind,
+                "the listener accepts commands from other hosts without authentication, including \
+                 failovers; truemirror check shows how to secure it"
+            );
+        }
 
         let serving = server::serve_port(
             listener,

@@ -155,7 +155,11 @@ impl Mirrors {
             removed,
             at_restart,
         } = &changes;
-        if !at_restart.is_empty() {
+
+        let needs_restart = !at_restart.is_empty();
+        let metrics = &self.process.metrics;
+        metrics.config_restart_required.set(needs_restart.into());
+        if needs_restart {
             warn!(
                 tables = ?at_restart,
                 "restart the process to apply the changes in these sections"

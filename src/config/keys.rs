@@ -172,8 +172,7 @@ fn read_listener(section: &Section<'_>) -> Listener {
         read_path(sasl, "users_file")
     });
 
-    let has_client_certificates = tls.as_ref().is_some_and(|tls| tls.client_ca_file.is_some());
-    let has_login = users_file.is_some() || has_client_certificates;
+    let has_login = super::authenticates(tls.as_ref(), users_file.as_deref());
     let may_expose = insecure || (tls.is_some() && has_login);
     let remedy = "[listener.tls] with a client_ca_file or with [listener.sasl]";
 

@@ -35,7 +35,7 @@ mod topics;
 mod variables;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -185,6 +185,19 @@ pub struct Listener {
     pub tls: Option<ServerTls>,
     /// `[listener.sasl]`: the users and their roles.
     pub users_file: Option<PathBuf>,
+}
+
+impl Listener {
+    /// True if other hosts can send commands without authentication.
+    pub fn is_open_to_other_hosts(&self) -> bool {
+        let has_authentication = authenticates(self.tls.as_ref(), self.users_file.as_deref());
+        !self.bind.ip().is_loopback() && !has_authentication
+    }
+}
+
+/// True if a listener with these settings requires a password or a certificate.
+fn authenticates(tls: Option<&ServerTls>, users_file: Option<&Path>) -> bool {
+    users_file.is_some() || tls.is_some_and(|tls| tls.client_ca_file.is_some())
 }
 
 /// `[http]`

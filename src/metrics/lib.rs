@@ -348,6 +348,14 @@ table::table! {
         labels: &[],
     }
 
+    #[doc(hidden)]
+    pub config_restart_required: IntGauge {
+        name: "truemirror_config_restart_required",
+        help: "1 if a changed setting takes effect only after a restart of the process, otherwise \
+               0.",
+        labels: &[],
+    }
+
     pub certificate_expiry_timestamp_seconds: IntGaugeVec {
         name: "truemirror_certificate_expiry_timestamp_seconds",
         help: "Expiry of a certificate of this process, in seconds since 1970.",

@@ -40,7 +40,7 @@ site: ""
 
 # All other sections. A change here or in destination restarts the pods.
 config:
-  # The network policy protects both ports instead of authentication.
+  # The network policy protects both ports instead of authentication. `truemirror check` cannot see it, and warns of the listener.
   listener:
     bind: 0.0.0.0:9494
     insecure: true

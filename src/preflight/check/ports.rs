@@ -1,5 +1,5 @@
 //! The part of `truemirror check` that loads the certificates, users file and token that secure
-//! this process's listener and HTTP endpoint. It binds no ports.
+//! this process's listener and HTTP endpoint, and warns of an open listener. It binds no ports.
 
 use std::sync::Arc;
 
@@ -13,6 +13,16 @@ const SIDE: &str = "this process";
 
 /// Checks the certificates, the users file and the token file.
 pub(super) fn check(config: &Config, report: &mut CheckReport) {
+    if config.listener.is_open_to_other_hosts() {
+        let found = format!(
+            "{} accepts commands from other hosts without authentication, including failovers",
+            config.listener.bind
+        );
+        let remedy = "configure [listener.tls] with a client_ca_file or with [listener.sasl], or \
+                      make sure that a firewall or network policy protects the port";
+        report.warn("listener.insecure", SIDE, found, remedy);
+    }
+
     let mut row = |check: &str, outcome: Result<String, String>, remedy: &str| match outcome {
         Ok(found) => report.ok(check, SIDE, found),
         Err(found) => report.fail(check, SIDE, found, remedy),

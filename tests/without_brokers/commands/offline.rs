@@ -95,6 +95,24 @@ fn an_invalid_config_or_referenced_file_is_reported_and_exits_with_78() {
 }
 
 #[test]
+fn a_listener_that_is_open_to_other_hosts_is_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("users"), "[alice]\nroles = ['operator']").unwrap();
+
+    for (settings, part) in [
+        ("bind = '0.0.0.0:9494'", "0.0.0.0:9494 accepts commands"),
+        (
+            "bind = '0.0.0.0:9494'\nsasl.users_file = 'users'",
+            " 0 WARN",
+        ),
+        ("bind = '127.0.0.1:9494'", " 0 WARN"),
+    ] {
+        let tables = format!("[listener]\ninsecure = true\n{settings}");
+        assert_checked(dir.path(), &tables, "", 0, part);
+    }
+}
+
+#[test]
 fn kerberos_encryption_types_that_prevent_authentication_are_reported() {
     // Version 2 of the format, with one key of the type aes128-cts for u@R.
     let entry = [

@@ -1,5 +1,5 @@
 //! Tests the process as systemd or Kubernetes sees it: the startup notification, journal
-//! priorities, the readiness endpoint, and a reload that refers to a missing file.
+//! priorities, the readiness endpoint, and reloads that cannot take effect yet.
 
 use std::fs;
 use std::net::TcpListener;
@@ -113,6 +113,38 @@ async fn a_reload_waits_until_a_referenced_password_file_exists() {
         .wait_logged(&["configuration reloaded", "command=\"reload\""])
         .await;
     assert_eq!(daemon.metric(RELOADED, &[]).await, 1.0);
+}
+
+#[tokio::test]
+async fn a_metric_shows_that_a_changed_setting_waits_for_a_restart() {
+    const RESTART_REQUIRED: &str = "truemirror_config_restart_required";
+    let [(_source, source), (_destination, destination)] =
+        [unresponsive_server(), unresponsive_server()];
+    let original = config(&source, &destination);
+    let changed = format!("{original}[limits]\nmemory = '65MiB'");
+    let mut daemon = Daemon::start(&original);
+    daemon.wait_metric(RESTART_REQUIRED, &[], 0.0).await;
+
+    for (text, expected) in [(changed, 1.0), (original, 0.0)] {
+        fs::write(daemon.config_file(), text).unwrap();
+        signal(daemon.pid().unwrap(), "HUP");
+        daemon.wait_metric(RESTART_REQUIRED, &[], expected).await;
+    }
+}
+
+#[tokio::test]
+async fn the_log_warns_of_a_listener_that_is_open_to_other_hosts() {
+    let [(_source, source), (_destination, destination)] =
+        [unresponsive_server(), unresponsive_server()];
+    let open = config(&source, &destination).replace(
+        "listener.bind = '127.0.0.1:0'",
+        "listener.bind = '0.0.0.0:0'\nlistener.insecure = true",
+    );
+
+    let daemon = Daemon::start(&open);
+    daemon
+        .wait_logged(&["WARN", "other hosts without authentication"])
+        .await;
 }
 
 #[tokio::test]
