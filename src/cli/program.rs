@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use clap::Arg;
 use futures::future::LocalBoxFuture;
 use tokio::runtime::Runtime;
-use tracing::error;
+use tracing::{error, info};
 use truemirror_config::{Config, Log, LogFormat};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::BySide;
@@ -78,6 +78,7 @@ pub fn main(daemon: Daemon) -> ExitCode {
 fn run(args: &ConfigArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Reported> {
     let (config, runtime) = prepare(args, site, None)?;
     require_site(&config).map_err(|reason| fail(exit::USAGE, reason))?;
+    log_version();
 
     // Logging was not set up when the file was first loaded. Loading it again logs the settings in
     // properties files that have no effect.
@@ -96,6 +97,12 @@ fn run(args: &ConfigArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Repo
         Reported { exit_code }
     })?;
     Ok(exit::DONE)
+}
+
+/// Logs which build this is, before anything that can fail. `build.rs` provides the commit.
+fn log_version() {
+    let commit = option_env!("TRUEMIRROR_COMMIT").filter(|commit| !commit.is_empty());
+    info!(version = env!("CARGO_PKG_VERSION"), commit, "starting");
 }
 
 /// Fails if the file configures both sites and nothing says at which one this process runs. A
@@ -354,6 +361,7 @@ fn follow(args: &FollowArgs) -> Result<u8, Reported> {
         ..errors_only()
     };
     start_logging(&log).map_err(failed)?;
+    log_version();
 
     let following = runtime()?.block_on(crate::follow::follow(args));
     following.map_err(|error| fail(error.exit_code(), chain(&error)))?;

@@ -166,6 +166,14 @@ fn json_logs_are_one_object_per_line() {
 }
 
 #[test]
+fn the_first_log_line_has_the_version() {
+    let line = Daemon::start("bind = \"127.0.0.1:0\"", "format = \"json\"").line("");
+    let json: serde_json::Value = serde_json::from_str(&line).unwrap();
+    assert_eq!(json["message"], "starting");
+    assert_eq!(json["version"], env!("CARGO_PKG_VERSION"));
+}
+
+#[test]
 fn help_version_and_usage_errors_are_informative() {
     for (args, code, parts) in [
         (
