@@ -1,33 +1,38 @@
 # Alert rules for Prometheus (rule_files). docs/runbook/alerts.md explains the metrics and the steps for each alert. Adjust the thresholds in
 # "expr" and the times in "for". Prometheus adds the labels instance and job.
+#
+# The labels job and namespace identify a deployment; namespace is optional. Deployments can have mirrors of the same name, so every
+# "by" and "on" includes both labels.
 groups:
   - name: truemirror
     rules:
       # A target is truemirror if the name of its job says so, or if it has had truemirror's metrics within a day.
       - alert: TruemirrorProcessDown
-        expr: up == 0 and on (job, instance) (up{job=~".*truemirror.*"} or max_over_time(truemirror_build_info[1d]))
+        expr: up == 0 and on (job, namespace, instance) (up{job=~".*truemirror.*"} or max_over_time(truemirror_build_info[1d]))
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: "Prometheus cannot reach truemirror at {{ $labels.instance }}"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorprocessdown
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: Prometheus cannot reach truemirror at {{ $labels.instance }}"
           description: >-
             Unless other processes have taken over its work, nothing is being mirrored. Check its log ("journalctl -u truemirror" or
             "kubectl logs --previous") and restart it. Exit code 78 means an invalid configuration.
 
-      # A deleted pod leaves no target that could be down.
+      # A deleted pod leaves no target that could be down. The alert has a job only if you add one to the selector, as the Helm chart does.
       - alert: TruemirrorNoProcess
         expr: absent(truemirror_build_info)
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: "Prometheus has no truemirror metrics"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrornoprocess
+          summary: "{{ if $labels.job }}{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ end }}Prometheus has no truemirror metrics"
           description: >-
             Either nothing is being mirrored, or mirroring is not being monitored. Start the processes. If they are running, check the
             Prometheus targets, http.bind and the network policy.
 
-      # For a Prometheus with several deployments, each with its own job or namespace. A mirror that a running deployment drops does not count.
+      # If no other deployment is left, TruemirrorNoProcess fires instead. A mirror that a running deployment drops does not count.
       - alert: TruemirrorMirrorGone
         expr: >-
           max by (job, namespace, mirror) (max_over_time(truemirror_partitions[1d]))
@@ -37,7 +42,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "All processes of mirror {{ $labels.mirror }} are gone"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrormirrorgone
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: All processes of mirror {{ $labels.mirror }} are gone"
           description: >-
             The topics of this mirror are not being mirrored. Start its processes, or silence this alert if you removed them
             intentionally. It resolves a day after their last metrics, even if they are still gone.
@@ -52,40 +58,48 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} partitions of mirror {{ $labels.mirror }} are FAILED"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorpartitionfailed
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $value }} partitions of mirror {{ $labels.mirror }} are FAILED"
           description: >-
             These partitions are not being mirrored. Run "truemirror describe --mirror {{ $labels.mirror }} --failed" and follow
             docs/runbook/failed.md. Fix the cause, then run "truemirror recover" unless the error is retried automatically.
 
-      # Both sites of a pair report each finding.
+      # Both sites of a pair report each finding. They raise one alert if they have the same job and namespace, and otherwise one each.
       - alert: TruemirrorConflict
-        expr: max by (mirror, source, destination) (truemirror_readiness_findings{code="conflict"}) > 0
+        expr: max by (job, namespace, mirror, source, destination) (truemirror_readiness_findings{code="conflict"}) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.source }} and {{ $labels.destination }} are both active"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorconflict
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.source }} and {{ $labels.destination }} are both active"
           description: >-
             Both clusters accept writes, and nothing is being mirrored. Move all clients to one cluster. "truemirror status" shows the
             command that resolves the conflict.
 
       - alert: TruemirrorNotReady
-        expr: max by (mirror, source, destination, code) (truemirror_readiness_findings{severity="obstacle", code!="conflict"}) > 0
+        expr: >-
+          max by (job, namespace, mirror, source, destination, code)
+          (truemirror_readiness_findings{severity="obstacle", code!="conflict"}) > 0
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: "A switch from {{ $labels.source }} to {{ $labels.destination }} is blocked: {{ $labels.code }}"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrornotready
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: A switch from {{ $labels.source }} to {{ $labels.destination }} is blocked: {{ $labels.code }}"
           description: >-
             A failover now may leave topics or applications behind. Run "truemirror status" to see each blocker and how to fix it.
 
       - alert: TruemirrorTaskOpen
-        expr: max by (mirror, source, destination, code) (truemirror_readiness_findings{severity="task"} or truemirror_readiness_findings{severity="wait", code=~"log-differs|not-checked|offsets-pending"}) > 0
+        expr: >-
+          max by (job, namespace, mirror, source, destination, code) (truemirror_readiness_findings{severity="task"}
+          or truemirror_readiness_findings{severity="wait", code=~"log-differs|not-checked|offsets-pending"}) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "Mirroring from {{ $labels.source }} to {{ $labels.destination }} needs attention: {{ $labels.code }}"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrortaskopen
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: Mirroring from {{ $labels.source }} to {{ $labels.destination }} needs attention: {{ $labels.code }}"
           description: >-
             An operator needs to act, but it is not urgent. Run "truemirror status" to see what to do and which command to run.
 
@@ -96,7 +110,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.topic }}-{{ $labels.partition }} of mirror {{ $labels.mirror }} is {{ $value }} s behind"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorlag
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.topic }}-{{ $labels.partition }} of mirror {{ $labels.mirror }} is {{ $value }} s behind"
           description: >-
             A failover now would lose the records from that period. If the source is unreachable, TruemirrorSourceSilent fires too.
             Otherwise watch truemirror_lag_records. If it is falling, mirroring is catching up. If it is flat, check
@@ -111,7 +126,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A transaction has held back {{ $labels.topic }}-{{ $labels.partition }} of {{ $labels.mirror }} for {{ $value }} s"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrortransactionopen
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: A transaction has held back {{ $labels.topic }}-{{ $labels.partition }} of {{ $labels.mirror }} for {{ $value }} s"
           description: >-
             Records after the start of the transaction are not being mirrored, and read_committed consumers on the source are blocked too.
             "truemirror describe --mirror {{ $labels.mirror }}" shows the producer id and the command that aborts the transaction. First
@@ -124,7 +140,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The destination's log cleaner is stuck on {{ $value }} partitions of mirror {{ $labels.mirror }}"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorcleanerstuck
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: The destination's log cleaner is stuck on {{ $value }} partitions of mirror {{ $labels.mirror }}"
           description: >-
             Records are still being mirrored, but these partitions contain fillers that consumers can see, so a failover cannot complete.
             "truemirror describe --mirror {{ $labels.mirror }}" shows the broker. Fix its log cleaner (see log-cleaner.log), or set
@@ -132,12 +149,13 @@ groups:
 
       # Every process reports the same number.
       - alert: TruemirrorWritesAfterStop
-        expr: max by (mirror, topic, producer) (truemirror_source_records_after_stop) > 0
+        expr: max by (job, namespace, mirror, topic, producer) (truemirror_source_records_after_stop) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "The old cluster received {{ $value }} late records in {{ $labels.topic }} (producer {{ $labels.producer }})"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorwritesafterstop
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: The old cluster received {{ $value }} late records in {{ $labels.topic }} (producer {{ $labels.producer }})"
           description: >-
             A producer is still writing to the old cluster, and its records are not being mirrored. Run "truemirror describe --mirror
             {{ $labels.mirror }}", and move the producer to the active cluster. If the records are not needed, clear
@@ -147,13 +165,15 @@ groups:
       - alert: TruemirrorSourceSilent
         expr: >-
           truemirror_source_last_contact_seconds > 60
-          unless on (mirror) truemirror_source_last_contact_seconds <= 60
-          unless on (mirror) (truemirror_partitions{state="STOPPED"} > 0 unless on (mirror) truemirror_partitions{state!="STOPPED"} > 0)
+          unless on (job, namespace, mirror) truemirror_source_last_contact_seconds <= 60
+          unless on (job, namespace, mirror) (
+          truemirror_partitions{state="STOPPED"} > 0 unless on (job, namespace, mirror) truemirror_partitions{state!="STOPPED"} > 0)
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "The source of mirror {{ $labels.mirror }} has been unreachable for {{ $value }} s"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorsourcesilent
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: The source of mirror {{ $labels.mirror }} has been unreachable for {{ $value }} s"
           description: >-
             The mirrored records are safe, and mirroring resumes automatically. Use "truemirror check" to find out whether the source is
             down or only unreachable from this host. If it stays down, follow docs/runbook/source-down.md to decide whether to fail over.
@@ -165,7 +185,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has been unable to reach the destination for {{ $value }} s"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrordestinationaway
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance }} has been unable to reach the destination for {{ $value }} s"
           description: >-
             This process is not mirroring. Check the destination's brokers and the network by running "truemirror check" on that host.
             Mirroring resumes automatically.
@@ -176,7 +197,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has been unable to reach its group coordinator for {{ $value }} s"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirroroutsidethegroup
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance }} has been unable to reach its group coordinator for {{ $value }} s"
           description: >-
             The process cannot change any state, and other processes take over its work. If the destination is otherwise reachable, search
             the log for "cannot join the group". "truemirror check" tests the group ACL and the session timeout.
@@ -187,7 +209,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} destination brokers have no local truemirror process"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorbrokerwithoutsidecar
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $value }} destination brokers have no local truemirror process"
           description: >-
             Other processes mirror the partitions of these brokers over the network, and fewer processes are left to replace a dead one.
             Compare "members" in /api/v1/status with the brokers. Start the missing process, or correct its destination.broker_id.
@@ -198,7 +221,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} partitions have been unassigned for two minutes"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorpartitionwithoutowner
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $value }} partitions have been unassigned for two minutes"
           description: >-
             These partitions are not being mirrored. If truemirror_group_generation is rising, a process keeps triggering rebalances,
             because it restarts or pauses for longer than the session timeout. Stop that process.
@@ -209,7 +233,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Consumer offsets, configs, ACLs or quotas of mirror {{ $labels.mirror }} are out of sync"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorsyncfails
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: Consumer offsets, configs, ACLs or quotas of mirror {{ $labels.mirror }} are out of sync"
           description: >-
             Records are still being mirrored. The last lines of "truemirror describe --mirror {{ $labels.mirror }}" show what is failing
             and why. A failover now would use the consumer offsets from the last successful sync.
@@ -220,7 +245,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} processes have a different mirror configuration than {{ $labels.instance }}"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorconfigdiffers
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $value }} processes have a different mirror configuration than {{ $labels.instance }}"
           description: >-
             The group leader's configuration determines which topics are mirrored. "members" in /api/v1/status shows the processes that
             differ (config_differs). Give all processes the same [[mirror]] sections. Changes are reloaded automatically.
@@ -231,10 +257,24 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has an invalid configuration file, and is still using the previous one"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorconfignotreloaded
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance }} has an invalid configuration file, and is still using the previous one"
           description: >-
             A restart would fail. "truemirror check" and the log ("configuration not reloaded") list each error with its line. Fix the
             file, and truemirror reloads it automatically.
+
+      # The delay leaves time for a rolling restart.
+      - alert: TruemirrorRestartRequired
+        expr: truemirror_config_restart_required > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorrestartrequired
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance }} needs a restart to apply a changed setting"
+          description: >-
+            The process is still using the previous value, even of a security setting such as the listener's TLS. The log ("restart the
+            process") names the changed sections. Restart the process, or revert the change.
 
       - alert: TruemirrorStateNotWritable
         expr: truemirror_state_topic_unwritable > 0
@@ -242,7 +282,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} cannot write to the state topic, so a failover would fail"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorstatenotwritable
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance }} cannot write to the state topic, so a failover would fail"
           description: >-
             Mirroring may continue, but failover, switch and pause will fail. "truemirror check" and the status page show the cause and
             how to fix it.
@@ -253,7 +294,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} has not loaded {{ $value }} partitions of the state topic"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorstatenotloaded
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance }} has not loaded {{ $value }} partitions of the state topic"
           description: >-
             Commands and state changes are blocked, and /readyz returns 503. "truemirror check" tests the state topic and its ACLs. If it
             finds nothing, look for offline partitions with kafka-topics.sh --describe --unavailable-partitions.
@@ -264,7 +306,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ({{ $labels.use }}) expires within two weeks"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorcertificateexpires
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: A certificate of {{ $labels.instance }} ({{ $labels.use }}) expires within two weeks"
           description: >-
             New connections with this certificate will fail in {{ $value | humanizeDuration }}. Replace the certificate files. truemirror
             reloads them without a restart.
@@ -276,7 +319,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The destination already has the records that {{ $labels.instance }} appends"
+          runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorduplicateanswers
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: The destination already has the records that {{ $labels.instance }} appends"
           description: >-
             A second writer is appending the same records: a truemirror with a different group.id, or a frozen process that woke up. The
             mirrored data is still correct. Find the writer in the brokers' request logs or with kafka-consumer-groups.sh --describe, and

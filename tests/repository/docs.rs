@@ -181,7 +181,8 @@ fn all_links_and_anchors_resolve() {
     let named = Regex::new(r"docs/[a-z/-]+\.md(#[a-z0-9_-]+)?").unwrap();
     let mut others = files("src", &[".rs"]);
     others.extend(files("config", &[".toml"]));
-    others.extend(files("deploy", &["run", "licenses", ".yml", ".service"]));
+    let deployed = ["run", "licenses", ".json", ".yml", ".service"];
+    others.extend(files("deploy", &deployed));
     others.push("Dockerfile".to_owned());
     for name in others {
         for target in named.find_iter(&read(&name)) {

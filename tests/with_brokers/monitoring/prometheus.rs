@@ -23,15 +23,16 @@ const EMPTY_WHILE_HEALTHY: [&str; 5] = [
     "Open transactions",
 ];
 
-/// Collects the title and expression of every dashboard query, as Grafana sends it with all mirrors
-/// and topics selected.
+/// Collects the title and expression of every dashboard query, as Grafana sends it with "All" in each
+/// variable.
 fn queries(panels: &Value, found: &mut Vec<(String, String)>) {
     for panel in panels.as_array().into_iter().flatten() {
         let title = panel["title"].as_str().unwrap_or_default();
         for target in panel["targets"].as_array().into_iter().flatten() {
             let text = target["expr"].as_str().unwrap();
             let text = text.replace("$__rate_interval", "1m");
-            let text = text.replace("$mirror", ".*").replace("$topic", ".*");
+            let variables = ["$namespace", "$job", "$mirror", "$topic"].into_iter();
+            let text = variables.fold(text, |text, variable| text.replace(variable, ".*"));
             assert!(!text.contains('$'), "{title}: {text}");
             found.push((title.to_owned(), text));
         }

@@ -237,6 +237,11 @@ fn faults() -> Vec<(
             |m| m.config_last_reload_successful.set(0),
             None,
         ),
+        (
+            "TruemirrorRestartRequired",
+            |m| m.config_restart_required.set(1),
+            None,
+        ),
         (UNWRITABLE, |_| {}, None),
         (
             "TruemirrorConflict",
@@ -439,13 +444,208 @@ fn a_dead_process_raises_an_alert_and_a_replaced_one_does_not() {
     }));
 }
 
+const SHOP: &str = r#"job="shop", namespace="kafka""#;
+
+/// Deployments that differ from [`SHOP`] in only one label.
+const NEIGHBOURS: [&str; 2] = [
+    r#"job="billing", namespace="kafka""#,
+    r#"job="shop", namespace="staging""#,
+];
+
+/// Gives the series the labels of a deployment. All deployments have the same instance name.
+fn scraped_from(deployment: &str, mut series: Vec<Value>) -> Vec<Value> {
+    for one in &mut series {
+        let text = one["series"].as_str().unwrap();
+        let (name, labels) = text.split_once('{').unwrap_or((text, "}"));
+        one["series"] = json!(format!(r#"{name}{{{deployment}, instance="a", {labels}"#));
+    }
+    series
+}
+
+/// The series of a deployment that is healthy until the minute [`FAULT`].
+fn deployment_with(deployment: &str, alert: &str, fault: fn(&Metrics)) -> Vec<Value> {
+    let metrics = healthy();
+    let before = exposed(&metrics);
+    fault(&metrics);
+    let after = exposed_with(&metrics, alert);
+    scraped_from(deployment, series(&before, &after, true))
+}
+
+/// Expects these alerts in these deployments, and no other alert.
+fn fleet_test(name: &str, deployments: &[Vec<Value>], alerts: &[(&str, &str)]) -> Value {
+    let expected = alerts
+        .iter()
+        .map(|(alert, deployment)| format!(r#"{{alertname="{alert}", {deployment}}}"#));
+    json!({
+        "name": name,
+        "interval": "1m",
+        "input_series": deployments.concat(),
+        "promql_expr_test": [firing(FAULT + 45, ", job, namespace", &Vec::from_iter(expected))],
+    })
+}
+
 #[test]
-fn the_dashboard_counts_no_partition_as_mirroring_while_a_cluster_is_unreachable() {
+fn every_alert_fires_for_each_deployment_with_the_fault_and_for_no_other() {
+    let mut tests = Vec::new();
+    for (alert, fault, _) in faults() {
+        let faulty = |deployment| deployment_with(deployment, alert, fault);
+
+        let [first, second] = NEIGHBOURS.map(|other| deployment_with(other, "", |_| {}));
+        let name = format!("{alert} beside healthy deployments");
+        tests.push(fleet_test(
+            &name,
+            &[faulty(SHOP), first, second],
+            &[(alert, SHOP)],
+        ));
+
+        let all = [SHOP, NEIGHBOURS[0], NEIGHBOURS[1]];
+        let name = format!("{alert} in all deployments");
+        tests.push(fleet_test(
+            &name,
+            &all.map(faulty),
+            &all.map(|one| (alert, one)),
+        ));
+    }
+    evaluate(&tests);
+}
+
+#[test]
+fn the_exceptions_of_an_alert_apply_to_their_own_deployment() {
+    fn lose_source(metrics: &Metrics) {
+        let source = &metrics.source_last_contact_seconds;
+        source.with_label_values(&["m"]).set(600.0);
+    }
+    fn fail_over(metrics: &Metrics) {
+        lose_source(metrics);
+        metrics.count_partitions("m", [PartitionState::Stopped]);
+    }
+    fn fail_partition(metrics: &Metrics) {
+        metrics.count_partitions("m", [PartitionState::Failed]);
+    }
+    fn recreate_topic(metrics: &Metrics) {
+        fail_partition(metrics);
+        finding(metrics, "obstacle", "source-topic-recreated");
+    }
+
+    let mut tests = Vec::new();
+    for other in NEIGHBOURS {
+        let both = |own: fn(&Metrics), others: fn(&Metrics)| {
+            [
+                deployment_with(SHOP, "", own),
+                deployment_with(other, "", others),
+            ]
+        };
+        tests.push(fleet_test(
+            "only the neighbour has failed over",
+            &both(lose_source, fail_over),
+            &[("TruemirrorSourceSilent", SHOP)],
+        ));
+        tests.push(fleet_test(
+            "only the neighbour has a recreated topic",
+            &both(fail_partition, recreate_topic),
+            &[
+                ("TruemirrorPartitionFailed", SHOP),
+                ("TruemirrorNotReady", other),
+            ],
+        ));
+    }
+    evaluate(&tests);
+}
+
+#[test]
+fn a_dead_deployment_raises_its_own_alerts_beside_a_living_one() {
+    let process = |deployment, up: &str, metrics: &str| {
+        let series = vec![
+            json!({"series": "up", "values": up}),
+            json!({"series": "truemirror_build_info", "values": metrics}),
+            json!({"series": r#"truemirror_partitions{mirror="m"}"#, "values": metrics}),
+        ];
+        scraped_from(deployment, series)
+    };
+    let dead = |deployment| process(deployment, "1x29 0x90", "1x29 stale");
+    let living = |deployment| process(deployment, "1x120", "1x120");
+
+    let mut tests = Vec::new();
+    for other in NEIGHBOURS {
+        let alerts = [(DOWN, SHOP), (GONE, SHOP)];
+        tests.push(fleet_test("dead", &[dead(SHOP), living(other)], &alerts));
+
+        let other_program = scraped_from(other, vec![json!({"series": "up", "values": "0x120"})]);
+        tests.push(fleet_test(
+            "another program",
+            &[living(SHOP), other_program],
+            &[],
+        ));
+    }
+    evaluate(&tests);
+}
+
+#[test]
+fn a_summary_starts_with_the_job_and_with_the_namespace_if_there_is_one() {
+    const ALERT: &str = "TruemirrorConfigNotReloaded";
+    let rule = rules()
+        .into_iter()
+        .find(|rule| rule.alert == ALERT)
+        .unwrap();
+
+    let cases = [(SHOP, "kafka", "kafka/shop"), (r#"job="shop""#, "", "shop")];
+    evaluate(&cases.map(|(deployment, namespace, name)| {
+        let mut labels = json!({"job": "shop", "instance": "a", "severity": "warning"});
+        if !namespace.is_empty() {
+            labels["namespace"] = json!(namespace);
+        }
+        let mut annotations = json!(rule.annotations);
+        annotations["summary"] = json!(format!(
+            "{name}: a has an invalid configuration file, and is still using the previous one"
+        ));
+
+        let fault = |metrics: &Metrics| metrics.config_last_reload_successful.set(0);
+        json!({
+            "interval": "1m",
+            "input_series": deployment_with(deployment, ALERT, fault),
+            "alert_rule_test": [{
+                "alertname": ALERT,
+                "eval_time": format!("{}m", FAULT + 45),
+                "exp_alerts": [{"exp_labels": labels, "exp_annotations": annotations}],
+            }],
+        })
+    }));
+}
+
+/// The first query of a dashboard panel, with "All" in the variables of the deployment.
+fn panel_query(title: &str) -> String {
     let board: Value =
         serde_json::from_str(include_str!("../../../deploy/grafana/truemirror.json")).unwrap();
     let mut panels = board["panels"].as_array().unwrap().iter();
-    let panel = panels.find(|panel| panel["title"] == "Partitions mirroring");
-    let query = &panel.unwrap()["targets"][0]["expr"];
+    let panel = panels.find(|panel| panel["title"] == title).unwrap();
+    let query = panel["targets"][0]["expr"].as_str().unwrap();
+    query.replace("$job", ".*").replace("$namespace", ".*")
+}
+
+#[test]
+fn the_dashboard_shows_an_unreachable_source_beside_a_healthy_deployment() {
+    let last_contact = |deployment, seconds: &str| {
+        let name = r#"truemirror_source_last_contact_seconds{mirror="m"}"#;
+        scraped_from(deployment, vec![json!({"series": name, "values": seconds})])
+    };
+    let sample = |deployment: &str, seconds: u32| json!({"labels": format!(r#"{{{deployment}, mirror="m"}}"#), "value": seconds});
+
+    evaluate(&NEIGHBOURS.map(|other| {
+        let series = [last_contact(SHOP, "600"), last_contact(other, "1")].concat();
+        json!({
+            "interval": "1m",
+            "input_series": series,
+            "promql_expr_test": [{
+                "expr": panel_query("Source last seen"),
+                "exp_samples": [sample(SHOP, 600), sample(other, 1)],
+            }],
+        })
+    }));
+}
+
+#[test]
+fn the_dashboard_counts_no_partition_as_mirroring_while_a_cluster_is_unreachable() {
+    let query = panel_query("Partitions mirroring");
 
     let cases = [(1.0, 1.0, 1), (61.0, 1.0, 0), (1.0, 61.0, 0)];
     evaluate(
@@ -498,7 +698,7 @@ fn alerts_refer_only_to_existing_metrics_and_labels() {
         let known = lines.find(|line| line.split(['{', ' ']).next() == Some(first));
         for text in rule.annotations.values() {
             for used in label.captures_iter(text) {
-                let scraped = ["instance", "job"].contains(&&used[1]);
+                let scraped = ["instance", "job", "namespace"].contains(&&used[1]);
                 assert!(
                     scraped || known.unwrap().contains(&format!("{}=\"", &used[1])),
                     "{what}: {}",
@@ -510,7 +710,9 @@ fn alerts_refer_only_to_existing_metrics_and_labels() {
 }
 
 #[test]
-fn every_alert_has_a_severity_a_description_and_a_runbook_entry() {
+fn every_alert_has_a_severity_a_description_its_deployment_and_its_runbook_section() {
+    const DEPLOYMENT: &str = "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: ";
+
     let duration = Regex::new("^[1-9][0-9]*[smh]$").unwrap();
     let page = include_str!("../../../docs/runbook/alerts.md");
     for rule in rules() {
@@ -519,11 +721,19 @@ fn every_alert_has_a_severity_a_description_and_a_runbook_entry() {
         let severity = rule.labels.get("severity").map(String::as_str);
         assert!(matches!(severity, Some("critical" | "warning")), "{what}");
         let annotations: Vec<_> = rule.annotations.keys().map(String::as_str).collect();
-        assert_eq!(annotations, ["description", "summary"], "{what}");
-        assert!(rule.annotations["summary"].len() < 120, "{what}");
+        assert_eq!(annotations, ["description", "runbook", "summary"], "{what}");
         assert!(rule.annotations["description"].len() > 100, "{what}");
+
+        let (before, summary) = rule.annotations["summary"]
+            .split_once(DEPLOYMENT)
+            .expect(what);
+        assert!(before.is_empty() || what == NO_PROCESS, "{what}");
+        assert!(summary.len() < 120, "{what}");
+
+        let section = format!("/docs/runbook/alerts.md#{}", what.to_lowercase());
+        assert!(rule.annotations["runbook"].ends_with(&section), "{what}");
         assert!(
-            page.contains(&format!("| `{what}` |")),
+            page.contains(&format!("\n## {what}\n")),
             "{what} is not in docs/runbook/alerts.md"
         );
     }

@@ -1,10 +1,15 @@
 //! Checks that the shipped Grafana dashboard refers only to metrics and labels that truemirror
-//! declares.
+//! declares, and keeps deployments apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use regex::Regex;
 use serde_json::Value;
+
+const BOARD: &str = include_str!("../../../deploy/grafana/truemirror.json");
+
+/// The labels that Prometheus adds to each metric.
+const SCRAPED: [&str; 3] = ["instance", "job", "namespace"];
 
 /// The labels of each metric, as the program declares them.
 fn declared() -> BTreeMap<String, BTreeSet<String>> {
@@ -49,8 +54,7 @@ fn queries(value: &Value, found: &mut Vec<(String, String)>) {
 
 #[test]
 fn the_dashboard_refers_only_to_existing_metrics_and_labels() {
-    let board: Value =
-        serde_json::from_str(include_str!("../../../deploy/grafana/truemirror.json")).unwrap();
+    let board: Value = serde_json::from_str(BOARD).unwrap();
     let mut all = Vec::new();
     queries(&board, &mut all);
     assert!(all.len() > 20, "{all:?}");
@@ -61,16 +65,17 @@ fn the_dashboard_refers_only_to_existing_metrics_and_labels() {
     let listed = Regex::new(r"label_values\(.*, (\w+)\)$").unwrap();
     let legend = Regex::new(r"\{\{(\w+)\}\}").unwrap();
     for (query, shown) in all {
-        let mut known = BTreeSet::from(["instance", "job"]);
+        let mut known = BTreeSet::from(SCRAPED);
         for found in selector.captures_iter(&query) {
             let labels = declared.get(&found[1]);
             let labels = labels.unwrap_or_else(|| panic!("{}: {query}", &found[1]));
             known.extend(labels.iter().map(String::as_str));
             for used in matcher.captures_iter(found.get(2).map_or("", |labels| labels.as_str())) {
-                assert!(labels.contains(&used[1]), "{}: {query}", &used[1]);
+                let exists = labels.contains(&used[1]) || SCRAPED.contains(&&used[1]);
+                assert!(exists, "{}: {query}", &used[1]);
             }
         }
-        assert!(known.len() > 2 || !query.contains('{'), "{query}");
+        assert!(selector.is_match(&query), "{query}");
         let groups: Vec<_> = grouping
             .captures_iter(&query)
             .map(|found| found[1].to_owned())
@@ -89,5 +94,37 @@ fn the_dashboard_refers_only_to_existing_metrics_and_labels() {
         for label in used {
             assert!(known.contains(label), "{label}: {query} {shown}");
         }
+    }
+}
+
+#[test]
+fn every_panel_selects_separates_and_names_the_deployments() {
+    let board: Value = serde_json::from_str(BOARD).unwrap();
+    let variables = board["templating"]["list"].as_array().unwrap().iter();
+    let names = Vec::from_iter(variables.map(|variable| variable["name"].as_str().unwrap()));
+    assert_eq!(names, ["datasource", "namespace", "job", "mirror", "topic"]);
+
+    let mut all = Vec::new();
+    queries(&board["panels"], &mut all);
+    let rules = [
+        (
+            r"truemirror_\w+",
+            r#"{job=~"$job", namespace=~"$namespace""#,
+        ),
+        (
+            r"\b(sum|min|max|avg|count|topk|bottomk)\b",
+            " by (job, namespace",
+        ),
+        (r"\bon\b", " (job, namespace"),
+    ];
+    for (pattern, continuation) in rules {
+        let pattern = Regex::new(pattern).unwrap();
+        for (query, _) in &all {
+            let mut rests = pattern.split(query).skip(1);
+            assert!(rests.all(|rest| rest.starts_with(continuation)), "{query}");
+        }
+    }
+    for (query, legend) in all {
+        assert!(legend.starts_with("{{namespace}} {{job}}"), "{query}");
     }
 }

@@ -5,7 +5,6 @@
 {{- end }}
 {{- /* Each rule sees only this release. Otherwise two releases would raise each alert twice, and one would hide the death of the other. */}}
 {{- $selector := $settings.selector | default (printf "job=%q, namespace=%q" .Release.Name .Release.Namespace) }}
-{{- $labels := ternary (dict "namespace" .Release.Namespace) dict (not $settings.selector) }}
 {{- $group := first (.Files.Get "files/alerts.yml" | fromYaml).groups }}
 {{- $unknown := $settings.disabled | default list }}
 {{- $rules := list }}
@@ -14,7 +13,7 @@
   {{- if not (has $rule.alert ($settings.disabled | default list)) }}
     {{- $expr := replace `{job=~".*truemirror.*"}` "" $rule.expr }}
     {{- $expr = regexReplaceAll `\b(up|truemirror_\w+)\b` $expr "${1}{}" | replace "{}{" (printf "{%s, " $selector) | replace "{}" (printf "{%s}" $selector) }}
-    {{- $rules = append $rules (mergeOverwrite $rule (dict "expr" $expr "labels" $labels)) }}
+    {{- $rules = append $rules (mergeOverwrite $rule (dict "expr" $expr)) }}
   {{- end }}
 {{- end }}
 {{- with $unknown }}
