@@ -17,11 +17,16 @@ COPY src ./src
 # The status page shows the remedies of this page.
 COPY docs/reference/reasons.md ./docs/reference/reasons.md
 COPY deploy/licenses ./deploy/licenses
+# For the first line of the log, because the build context has no .git: --build-arg TRUEMIRROR_COMMIT=$(git rev-parse HEAD)
+ARG TRUEMIRROR_COMMIT
 RUN cargo build --locked --profile dist --bin truemirror
 RUN deploy/licenses > LICENSES-third-party.txt
 
 FROM docker.io/library/debian:12.12-slim
 COPY LICENSE /usr/share/doc/truemirror/LICENSE
+# The manual, at the same path as in the Debian package.
+COPY README.md SECURITY.md /usr/share/truemirror/
+COPY docs /usr/share/truemirror/docs
 COPY --from=build /build/target/dist/truemirror /usr/local/bin/truemirror
 COPY --from=build /build/LICENSES-third-party.txt /usr/share/doc/truemirror/LICENSES-third-party.txt
 # The public authorities, for clusters without ca_file.

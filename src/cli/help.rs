@@ -11,6 +11,10 @@ Examples:
   truemirror failover --to west
   RUST_LOG=info,truemirror::kafka=debug truemirror run
 
+Manual:
+  Messages name pages such as docs/runbook/source-down.md. The Debian package and the image have
+  them in /usr/share/truemirror, and the tarball next to the binary. README.md lists all pages.
+
 Exit codes:
   0   done
   1   rejected or failed

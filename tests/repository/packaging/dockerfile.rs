@@ -156,7 +156,7 @@ fn the_build_context_has_all_copied_files_and_no_unused_ones() {
         assert!(!is_ignored(path), "{path} is excluded by .dockerignore");
     }
     assert!(!is_ignored("src/wire/batch.rs"));
-    for path in ["target", ".git", "tests/run", "README.md"] {
+    for path in ["target", ".git", "tests/run", "ARCHITECTURE.md"] {
         assert!(is_ignored(path), "{path} is sent and not used");
     }
 }
@@ -178,6 +178,28 @@ fn the_image_runs_the_built_binary_as_a_non_root_user() {
     let user = image.only("USER");
     let ids: Vec<u32> = user.split(':').map(|id| id.parse().unwrap()).collect();
     assert!(ids.len() == 2 && !ids.contains(&0), "{user}");
+}
+
+#[test]
+fn the_image_has_the_manual_and_the_build_receives_the_commit() {
+    let [build, image] = &stages()[..] else {
+        unreachable!("checked");
+    };
+    let copied = image.copied();
+    for wanted in [
+        (vec!["README.md", "SECURITY.md"], "/usr/share/truemirror/"),
+        (vec!["docs"], "/usr/share/truemirror/docs"),
+    ] {
+        assert!(copied.contains(&wanted), "{copied:?}");
+    }
+
+    // An argument applies only to the instructions after it.
+    let mut words = build.instructions.iter().map(|(word, _)| word.as_str());
+    assert_eq!(
+        words.find(|word| ["ARG", "RUN"].contains(word)),
+        Some("ARG")
+    );
+    assert_eq!(build.only("ARG"), "TRUEMIRROR_COMMIT");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -13,6 +14,9 @@ use truemirror_cli::CommandLine;
 use truemirror_config::Config;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Where the Debian package has the manual.
+const MANUAL: &str = "usr/share/truemirror";
 
 /// Runs a command and returns its output. The command must succeed.
 fn run(program: &str, arguments: &[&str], directory: &Path) -> String {
@@ -42,7 +46,7 @@ fn ending(directory: &Path, end: &str) -> PathBuf {
 }
 
 #[test]
-fn packages_contain_the_program_man_pages_completions_unit_and_sbom() {
+fn packages_contain_the_program_manual_man_pages_completions_unit_and_sbom() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let output = scratch.path().join("packages");
@@ -56,12 +60,18 @@ fn packages_contain_the_program_man_pages_completions_unit_and_sbom() {
     assert_eq!(sums.lines().count(), 3, "{sums}");
 
     let package = ending(&output, ".deb");
-    let tree = scratch.path().join("tree");
+    let outside_the_checkout = tempfile::tempdir().unwrap();
+    let tree = outside_the_checkout.path().join("tree");
     let words = [package.to_str().unwrap(), tree.to_str().unwrap()];
     run("dpkg-deb", &["--raw-extract", words[0], words[1]], &output);
     assert_tree_is_complete(&tree);
     assert_completions_work(&tree);
     assert_unit_starts_installed_binary(&tree);
+    let pages = named_pages(&tree);
+    for directory in [MANUAL, "usr/share/doc/truemirror"] {
+        assert_pages_open(&tree.join(directory), &pages);
+    }
+    assert_manual_can_be_found(&tree);
 
     let archive = ending(&output, ".tar.gz");
     run("tar", &["-xzf", archive.to_str().unwrap()], scratch.path());
@@ -78,6 +88,7 @@ fn packages_contain_the_program_man_pages_completions_unit_and_sbom() {
     ] {
         assert!(unpacked.join(name).is_file(), "{name}");
     }
+    assert_pages_open(&unpacked, &pages);
     let listed = fs::read(ending(&output, ".cdx.json")).unwrap();
     assert_eq!(
         fs::read(unpacked.join("truemirror.cdx.json")).unwrap(),
@@ -121,6 +132,61 @@ fn assert_tree_is_complete(tree: &Path) {
         page.starts_with(".ie") && page.contains(".TH truemirror 1"),
         "{page}"
     );
+}
+
+/// The pages that the program, the alerts, the dashboard, the examples and the units name.
+fn named_pages(tree: &Path) -> BTreeSet<String> {
+    let places = ["usr/bin", "usr/share/doc/truemirror/examples", "lib"];
+    let search = [&["-rahoE", r"docs/[a-z/-]+\.md"][..], &places].concat();
+    let found = run("grep", &search, tree);
+
+    let pages: BTreeSet<_> = found.lines().map(str::to_owned).collect();
+    // One that only the program names, and one that only the alerts need.
+    for page in ["docs/runbook/way-back.md", "docs/runbook/alerts.md"] {
+        assert!(pages.contains(page), "{pages:?}");
+    }
+    pages
+}
+
+/// Each page must equal that of the checkout, whose anchors and links `docs.rs` checks.
+fn assert_pages_open(directory: &Path, pages: &BTreeSet<String>) {
+    let checkout = Path::new(env!("CARGO_MANIFEST_DIR"));
+    for page in pages.iter().map(String::as_str).chain(["README.md"]) {
+        let packaged = directory.join(page).canonicalize().expect(page);
+        let original = checkout.join(page).canonicalize().unwrap();
+        assert_ne!(packaged, original);
+
+        let mode = packaged.metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o644, "{page}");
+        let is_same = fs::read(packaged).unwrap() == fs::read(original).unwrap();
+        assert!(is_same, "{page}");
+    }
+}
+
+/// The help, the units and the alerts say where the manual is.
+fn assert_manual_can_be_found(tree: &Path) {
+    let program = tree.join("usr/bin/truemirror");
+    let help = run(program.to_str().unwrap(), &["--help"], tree);
+    assert!(help.contains(&format!(" /{MANUAL}")), "{help}");
+
+    for (file, key) in [
+        (
+            "lib/systemd/system/truemirror.service",
+            "Documentation=file:/",
+        ),
+        (
+            "lib/systemd/system/truemirror-follow.service",
+            "Documentation=file:/",
+        ),
+        ("usr/share/doc/truemirror/examples/alerts.yml", "runbook: /"),
+    ] {
+        let text = fs::read_to_string(tree.join(file)).unwrap();
+        assert!(text.contains(key), "{file}");
+        for rest in text.split(key).skip(1) {
+            let path = rest.split(['#', '\n']).next().unwrap();
+            assert!(tree.join(path).is_file(), "{file}: {path}");
+        }
+    }
 }
 
 /// Calls the packaged completion script as bash does on the tab key.
