@@ -18,9 +18,9 @@ pub struct UserArgs {
     /// Name of the user; with --certificate the common name (CN) of the client certificate
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub name: String,
-    /// Role of the user; repeatable. observer: list, describe and read states. operator: also
-    /// start, pause, resume, stop, recover and delete. peer: another truemirror process of the
-    /// destination, which also writes states
+    /// Role of the user; repeatable. observer: status, list, describe and dry runs. operator: also
+    /// the commands that make changes. peer: another truemirror process of the destination, which
+    /// also writes states
     #[arg(long = "role", value_name = "ROLE", required = true, value_parser = role_parser())]
     pub roles: Vec<Role>,
     /// Authenticate with a certificate instead of a password (needs listener.tls.client_ca_file)

@@ -25,7 +25,7 @@ pub enum Role {
     Peer,
     /// May start, pause, resume, stop, recover and delete, and see everything.
     Operator,
-    /// May see everything (list, describe, states), and change nothing.
+    /// May see everything (list, describe, states) and do dry runs, but change nothing.
     Observer,
 }
 

@@ -191,7 +191,7 @@ impl<S: Service> Dispatch<S> {
 
         let (is_allowed, role) = if R::API_KEY == WriteMirrorStatesRequest::API_KEY {
             (roles.may_write_states(), "peer")
-        } else if request.change().is_some() || R::API_KEY == PermitRepairsRequest::API_KEY {
+        } else if request.needs_operator() {
             (roles.may_change(), "operator")
         } else {
             (roles.may_look(), "observer")

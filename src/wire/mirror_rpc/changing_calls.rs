@@ -64,7 +64,7 @@ impl OperatorAction {
     }
 }
 
-/// A change request, which needs the operator role.
+/// A change request, or its dry run.
 #[derive(Clone, Debug)]
 pub struct RequestedChange {
     pub act: OperatorAction,
@@ -87,6 +87,11 @@ pub trait MirrorRequest: Request {
         None
     }
 
+    /// False if an observer may send this request, as it may a dry run.
+    fn needs_operator(&self) -> bool {
+        self.change().is_some_and(|change| !change.dry_run)
+    }
+
     fn results(_: &Self::Response) -> ChangeResults<'_> {
         ChangeResults::None
     }
@@ -102,7 +107,11 @@ impl MirrorRequest for DescribeStopsRequest {}
 impl MirrorRequest for ListClusterMirrorsRequest {}
 /// This request only approves the removal of diverged records, and is not logged as a change. The
 /// command sends its actual request next, and that one is logged.
-impl MirrorRequest for PermitRepairsRequest {}
+impl MirrorRequest for PermitRepairsRequest {
+    fn needs_operator(&self) -> bool {
+        true
+    }
+}
 impl MirrorRequest for ReadMirrorStatesRequest {}
 impl MirrorRequest for ReportCommandRequest {}
 impl MirrorRequest for WriteMirrorStatesRequest {}
@@ -130,9 +139,28 @@ changing_calls! {
     PauseMirrorTopicsRequest: Pause, Topics(topics);
     ResumeMirrorTopicsRequest: Resume, Topics(topics);
     RecoverMirrorTopicsRequest: Recover, Topics(topics);
-    BeginSwitchRequest: Switch, Switch(switch);
     FinishMirrorRequest: Finish, Topics(topics);
     DeleteClusterMirrorRequest: Delete;
+}
+
+impl MirrorRequest for BeginSwitchRequest {
+    fn change(&self) -> Option<RequestedChange> {
+        Some(RequestedChange {
+            act: OperatorAction::Switch,
+            mirror: Arc::clone(&self.mirror_name),
+            dry_run: self.dry_run,
+        })
+    }
+
+    /// A preparation is sent as a dry run, but it syncs configs and offsets, and replaces the
+    /// preparation that an operator may be about to confirm.
+    fn needs_operator(&self) -> bool {
+        !self.dry_run || self.preparation_id != 0
+    }
+
+    fn results(response: &Self::Response) -> ChangeResults<'_> {
+        ChangeResults::Switch(&response.switch)
+    }
 }
 
 /// Older versions of the command, and other processes, also use this request for a switch.

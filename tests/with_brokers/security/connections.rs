@@ -679,6 +679,14 @@ async fn processes_authenticate_to_each_other_and_operator_roles_are_enforced() 
     let (code, words) = command(&mut one, &pause, &olga).await;
     assert_eq!(code, Some(1), "{words}");
     assert!(words.contains("needs the role operator"), "{words}");
+    // An observer may do a dry run, also at the process that has to forward it.
+    for daemon in [&mut one, &mut other] {
+        for verb in ["pause", "failover"] {
+            let arguments = [verb, "--mirror", "test", "--topics", &topic, "--dry-run"];
+            let (code, words) = command(daemon, &arguments, &olga).await;
+            assert_eq!(code, Some(0), "{words}");
+        }
+    }
     // Either process forwards the command to the one that coordinates the mirror. Name the topic,
     // because what `--all` resumes depends on how far the pause has progressed.
     for daemon in [&mut one, &mut other] {

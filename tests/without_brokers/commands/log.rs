@@ -108,7 +108,7 @@ async fn an_unauthorized_command_and_a_change_of_the_users_file_are_logged() {
 
     for (line, result) in [
         ("pause", "result=\"not authorized\""),
-        ("pause --dry-run", "result=\"dry run, not authorized\""),
+        ("pause --dry-run", "result=\"dry run, refused\""),
     ] {
         run(
             &mut daemon,

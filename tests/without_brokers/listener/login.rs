@@ -305,6 +305,39 @@ async fn requests_require_authentication_and_are_limited_by_the_users_role() {
 }
 
 #[tokio::test]
+async fn an_observer_may_send_dry_runs_but_may_not_prepare_a_switch_or_approve_a_repair() {
+    async fn is_denied<R: Request<Response: MirrorResponse>>(on: &Connection, request: R) -> bool {
+        let response = on.call(&request, HANG).await.unwrap();
+        response.error_code() == ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+    }
+
+    let listening = Listening::start(Tls::No, options()).await;
+    let olga = listening.logged_in("olga", PASSWORD, false).await.unwrap();
+    macro_rules! only_dry_runs_are_allowed {
+        ($($request:ident)+) => {$(
+            for dry_run in [true, false] {
+                let request = $request { dry_run, ..$request::default() };
+                assert_eq!(is_denied(&olga, request).await, !dry_run, "{}", $request::NAME);
+            }
+        )+};
+    }
+    only_dry_runs_are_allowed! {
+        StartMirrorTopicsRequest StopMirrorTopicsRequest PauseMirrorTopicsRequest
+        ResumeMirrorTopicsRequest RecoverMirrorTopicsRequest DeleteClusterMirrorRequest
+        BeginSwitchRequest FinishMirrorRequest
+    }
+
+    let preparation = BeginSwitchRequest {
+        dry_run: true,
+        preparation_id: 7,
+        ..BeginSwitchRequest::default()
+    };
+    assert!(is_denied(&olga, preparation).await);
+    assert!(is_denied(&olga, PermitRepairsRequest::default()).await);
+    assert!(is_denied(&olga, AbandonSourceRequest::default()).await);
+}
+
+#[tokio::test]
 async fn an_independent_client_authenticates_with_scram_or_plain_over_tls_with_python() {
     let plain = Listening::start(Tls::No, options()).await;
     let (code, answer) = plain
