@@ -7,7 +7,7 @@ use truemirror_host::boxed;
 use crate::operate::command_report::Reporter;
 use crate::operate::route::find_listener;
 use crate::operate::target::{Choice, find_target};
-use crate::operate::{self, OperateError, StopArgs, SwitchArgs};
+use crate::operate::{self, CommandSummary, FinishArgs, OperateError, StopArgs, SwitchArgs};
 use crate::{Command, exit};
 
 /// Runs the command and returns its exit code. A command that does not talk to a process is a usage
@@ -87,10 +87,7 @@ async fn run(command: Command, reporter: &mut Reporter) -> Result<u8, OperateErr
         }
         Command::Failover(args) | Command::Stop(args) => return stop(args, reporter).await,
         Command::Switch(args) => switch(args, reporter).await?,
-        Command::Finish(args) => {
-            let target = find_target(&args.mirror, &args.route, Choice::Nearest).await?;
-            operate::finish::finish(&reporter.attach(target), &args.flags).await?
-        }
+        Command::Finish(args) => finish(args, reporter).await?,
         _ => return Ok(exit::USAGE),
     };
 
@@ -123,6 +120,28 @@ async fn switch(args: SwitchArgs, reporter: &mut Reporter) -> Result<bool, Opera
     }
 
     let choice = Choice::Move { verb: "switch", to };
-    let target = find_target(&args.mirror, &args.route, choice).await?;
-    operate::switch(&reporter.attach(target), &flags).await
+    let mut summary = CommandSummary::default();
+    let ending = match find_target(&args.mirror, &args.route, choice).await {
+        Ok(target) => operate::switch(&reporter.attach(target), &flags, &mut summary).await,
+        Err(error) => Err(error),
+    };
+
+    if flags.json {
+        summary.print(flags.dry_run, &ending)?;
+    }
+    Ok(ending?.is_success())
+}
+
+async fn finish(args: FinishArgs, reporter: &mut Reporter) -> Result<bool, OperateError> {
+    let flags = args.flags;
+    let mut summary = CommandSummary::default();
+    let ending = match find_target(&args.mirror, &args.route, Choice::Nearest).await {
+        Ok(target) => operate::finish::finish(&reporter.attach(target), &flags, &mut summary).await,
+        Err(error) => Err(error),
+    };
+
+    if flags.json {
+        summary.print(flags.dry_run, &ending)?;
+    }
+    Ok(ending?.is_success())
 }

@@ -244,6 +244,9 @@ pub struct SwitchFlags {
     /// Switch even if applications are missing ACLs or SCRAM users on the standby
     #[arg(long)]
     pub ignore_rights: bool,
+    /// Print the result as JSON, with the time of each phase; text goes to standard error
+    #[arg(long)]
+    pub json: bool,
 }
 
 const FINISH_TIMEOUT_HELP: &str = "Timeout for a response, and for both sites to complete";
@@ -281,6 +284,10 @@ pub struct FinishFlags {
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
+
+    /// Print the result as JSON, with the time of each phase; text goes to standard error
+    #[arg(long)]
+    pub json: bool,
 }
 
 /// Arguments of `delete`.

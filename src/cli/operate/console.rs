@@ -43,6 +43,10 @@ pub(super) enum Output {
 }
 
 impl Output {
+    pub(super) const fn from_json_flag(json: bool) -> Self {
+        if json { Self::Json } else { Self::Text }
+    }
+
     /// Prints human-readable text. In JSON mode, it goes to standard error.
     pub(super) fn say(self, text: &str) -> Result<(), OperateError> {
         match self {

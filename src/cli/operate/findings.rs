@@ -139,15 +139,17 @@ pub(super) async fn request_stop_verdict(
 }
 
 pub(super) fn warnings(findings: &[Finding]) -> String {
-    // Do not advise deleting anything here. By the time the operator follows the advice, the switch
-    // or failover has completed, and the deletion would hit the cluster that the applications now
-    // use.
+    labelled("WARNING: ", &without_deletion_advice(findings))
+}
+
+/// By the time the operator follows such advice, the switch or failover has completed, and the
+/// deletion would hit the cluster that the applications now use.
+pub(super) fn without_deletion_advice(findings: &[Finding]) -> Vec<Finding> {
     let mut findings = findings.to_vec();
     for finding in findings.iter_mut().filter(|one| one.advises_deletion) {
         "for the next step, run: truemirror status".clone_into(&mut finding.remedy);
     }
-
-    labelled("WARNING: ", &findings)
+    findings
 }
 
 /// Formats findings as warnings, except for those with the severity `Note`. These keep their NOTE

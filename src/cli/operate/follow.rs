@@ -1,6 +1,6 @@
 //! Shows the progress of a switch, the planned move of topics to the other cluster. The switch runs
 //! in the daemon, which keeps its current step in a state record. This file polls that record and
-//! prints each completed step and the outcome. It changes nothing.
+//! prints each completed step, and has the texts for the outcome. It changes nothing.
 
 use std::time::Duration;
 
@@ -16,9 +16,10 @@ use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 use truemirror_wire::reason_text;
 
 use super::clusters::Clusters;
-use super::console::{eprint, print};
+use super::console::{Output, eprint};
 use super::members::address_of;
 use super::server::{OperateError, Server, ServerArgs, secured};
+use super::summary::PhaseTime;
 
 /// The timeout for one request for the switch record.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,15 +34,27 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 /// a session timeout, after which another process takes over the switch.
 const EXTRA_WAIT: Duration = Duration::from_secs(60);
 
-/// Returns the final record once the switch with this `id` is done. `None` if the switch was
-/// aborted or its outcome is unknown.
+/// The steps in their order, with their names in the JSON. Scripts rely on these names.
+const PHASES: [(SwitchStep, &str); 9] = [
+    (SwitchStep::Check, "check"),
+    (SwitchStep::Quiet, "stop-writes"),
+    (SwitchStep::Records, "mirror-records"),
+    (SwitchStep::Commits, "sync-offsets"),
+    (SwitchStep::Compare, "compare-end-offsets"),
+    (SwitchStep::Stop, "stop-mirroring"),
+    (SwitchStep::Writable, "make-writable"),
+    (SwitchStep::Restore, "restore-configs"),
+    (SwitchStep::GivingUp, "abort"),
+];
+
+/// Follows the switch with this `id` until it ends, stalls or is replaced. Returns its last known
+/// record, which is empty if none could be read.
 pub(super) async fn follow(
     listener: &ServerArgs,
     mirror: &str,
-    clusters: &Clusters,
     id: i32,
-    may_have_fence: bool,
-) -> Result<Option<SwitchValue>, OperateError> {
+    output: Output,
+) -> Result<SwitchValue, OperateError> {
     let mut reader = SwitchReader::new(listener, mirror)?;
     let mut previous = SwitchValue::default();
     let mut changed_at = Instant::now();
@@ -70,13 +83,9 @@ pub(super) async fn follow(
         }
 
         if current.id == id && current != previous {
-            print(&new_steps(&current, &previous, &mut printed_steps))?;
-            if current.step == SwitchStep::Done {
-                return Ok(Some(current));
-            }
-            if current.step == SwitchStep::GivenUp {
-                eprint(&aborted_text(mirror, clusters, &current))?;
-                return Ok(None);
+            output.say(&new_steps(&current, &previous, &mut printed_steps))?;
+            if current.step.is_over() {
+                return Ok(current);
             }
 
             // A restore that is stuck must not keep the command waiting. `status` reports it.
@@ -88,8 +97,18 @@ pub(super) async fn follow(
         sleep(READ_PAUSE).await;
     }
 
-    eprint(&unknown_outcome_text(clusters, &previous, may_have_fence))?;
-    Ok(None)
+    Ok(previous)
+}
+
+/// The times of the completed steps. The record of an aborted switch does not say which steps
+/// those are, so a step also counts if it has taken any time.
+pub(super) fn phase_times(switch: &SwitchValue) -> Vec<PhaseTime> {
+    let is_complete = |step| step < switch.step && switch.step <= SwitchStep::Done;
+    PHASES
+        .into_iter()
+        .filter(|&(step, _)| is_complete(step) || !switch.time_of(step).is_zero())
+        .map(|(step, name)| PhaseTime::new(name, switch.time_of(step)))
+        .collect()
 }
 
 /// Reads the switch record from any process that responds.
@@ -217,7 +236,7 @@ pub(super) fn done_text(
     )
 }
 
-fn aborted_text(mirror: &str, clusters: &Clusters, switch: &SwitchValue) -> String {
+pub(super) fn aborted_text(mirror: &str, clusters: &Clusters, switch: &SwitchValue) -> String {
     let was_checked = !switch.time_of(SwitchStep::Quiet).is_zero();
     let outcome = if was_checked {
         "was aborted"
@@ -252,7 +271,7 @@ fn aborted_text(mirror: &str, clusters: &Clusters, switch: &SwitchValue) -> Stri
     )
 }
 
-fn unknown_outcome_text(
+pub(super) fn unknown_outcome_text(
     clusters: &Clusters,
     last_known: &SwitchValue,
     may_have_fence: bool,

@@ -3,7 +3,7 @@
 //! without a configuration file, and leave it to that process to decide whether a request is
 //! allowed.
 //!
-//! Each command returns true if it succeeded, and false if it failed and has printed the reason.
+//! A command that fails without returning an error has already printed the reason.
 
 mod applications;
 mod arguments;
@@ -43,6 +43,7 @@ pub(crate) mod status;
 mod stop;
 mod stop_preview;
 mod stop_result;
+mod summary;
 mod switch;
 pub(crate) mod target;
 mod topics;
@@ -67,7 +68,8 @@ use self::members::gather;
 pub use self::server::{OperateError, ServerArgs, duration};
 use self::server::{Server, ensure_accepted};
 pub use self::stop::stop;
-pub use self::switch::switch;
+pub use self::summary::{CommandSummary, Outcome};
+pub use self::switch::{SwitchDetails, switch};
 pub use self::target::Target;
 pub use self::topics::TopicArgs;
 

@@ -77,11 +77,7 @@ struct End {
 pub async fn stop(target: &Target, flags: &StopFlags) -> Result<u8, OperateError> {
     let command = TopicCommand {
         raise_epochs: flags.raise_epochs,
-        output: if flags.json {
-            Output::Json
-        } else {
-            Output::Text
-        },
+        output: Output::from_json_flag(flags.json),
         ..TopicCommand::new(Change::Stop, target, &flags.change)
     };
 

@@ -6,10 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use truemirror_domain::failover::switch::PREPARATION_LIFETIME;
 use truemirror_domain::side::BySide;
-use truemirror_domain::state_topic::switch::SwitchOptions;
+use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_host::random::random;
 use truemirror_readiness::{Finding, SwitchVerdict};
 use truemirror_terminal::output::{abridged, counted};
@@ -24,13 +25,14 @@ use super::applications;
 use super::arguments::SwitchFlags;
 use super::clusters::Clusters;
 use super::consent::Consent;
-use super::console::{Output, eprint, print};
+use super::console::{Output, eprint};
 use super::epochs;
 use super::findings::{self, CLUSTER_TIMEOUT};
-use super::follow::{done_text, follow};
+use super::follow::{aborted_text, done_text, follow, phase_times, unknown_outcome_text};
 use super::server::{OperateError, Server, ServerArgs, ensure_accepted};
 use super::shared_address::clients_text;
 use super::split;
+use super::summary::{CommandSummary, Outcome};
 use super::target::Target;
 use super::writable::WritableWait;
 
@@ -45,19 +47,42 @@ const VERDICT_PAUSE: Duration = Duration::from_millis(250);
 /// The maximum number of topics listed in a line.
 const NAMED_TOPICS: usize = 20;
 
-/// Switches topics to the destination. Returns true if they are writable there, or if a dry run
+/// The fields of `switch --json` that `finish` does not have.
+#[derive(Debug, Default, Serialize)]
+pub struct SwitchDetails {
+    writable: bool,
+    topics: Vec<String>,
+    already_switched: Vec<String>,
+    not_switched: Vec<String>,
+    /// `None` unless the process has looked for clients.
+    active_clients: Option<Vec<String>>,
+    warnings: Vec<String>,
+}
+
+fn strings(texts: &[Arc<str>]) -> Vec<String> {
+    texts.iter().map(ToString::to_string).collect()
+}
+
+/// Switches topics to the destination. It succeeds if they are writable there, or if a dry run
 /// finds no blocker.
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, OperateError> {
-    let command = SwitchCommand {
+pub async fn switch(
+    target: &Target,
+    flags: &SwitchFlags,
+    summary: &mut CommandSummary<SwitchDetails>,
+) -> Result<Outcome, OperateError> {
+    summary.mirror = Some(target.mirror.clone());
+    let mut command = SwitchCommand {
         server: &target.server,
         mirror: &target.mirror,
         clusters: &target.clusters,
         flags,
         selection: flags.topics.selection(),
         consent: Consent::unless(flags.dry_run || flags.yes),
+        output: Output::from_json_flag(flags.json),
+        summary,
     };
 
     let mut ended_at = None;
@@ -69,6 +94,7 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
         if flags.ignore_rights {
             verdict.ignore_rights();
         }
+        command.summary.set_findings(&verdict.findings);
         if !verdict.switch_runs {
             return command.begin(&verdict).await;
         }
@@ -85,13 +111,13 @@ pub async fn switch(target: &Target, flags: &SwitchFlags) -> Result<bool, Operat
 
         // The switch has ended, but the process that gave the verdict has not seen that yet.
         if ended_at.get_or_insert_with(Instant::now).elapsed() >= CLUSTER_TIMEOUT {
-            eprint(&format!(
+            command.summary.explain_failure(&format!(
                 "{}the last switch has completed, but the process at {} still shows it as running. \
                  Nothing was changed. Check the log of that process and try again.\n",
                 target.clusters.prefix(),
                 target.server.server
             ))?;
-            return Ok(false);
+            return Ok(Outcome::Blocked);
         }
         sleep(VERDICT_PAUSE).await;
     }
@@ -140,16 +166,22 @@ struct SwitchCommand<'a> {
     flags: &'a SwitchFlags,
     consent: Consent,
     selection: Selection,
+    output: Output,
+    summary: &'a mut CommandSummary<SwitchDetails>,
 }
 
 impl SwitchCommand<'_> {
+    fn say(&self, text: &str) -> Result<(), OperateError> {
+        self.output.say(text)
+    }
+
     fn needs_consent(&self) -> bool {
         self.consent != Consent::Waived
     }
 
     /// Starts a new switch, unless the verdict has a blocker, the server rejects it, or the
     /// operator declines.
-    async fn begin(&self, verdict: &SwitchVerdict) -> Result<bool, OperateError> {
+    async fn begin(&mut self, verdict: &SwitchVerdict) -> Result<Outcome, OperateError> {
         let mirror = self.mirror;
         let flags = self.flags;
         let prefix = self.clusters.prefix();
@@ -159,7 +191,7 @@ impl SwitchCommand<'_> {
         } = self.clusters.names();
         if !self.accepts_findings(verdict)? {
             self.consent.ensure_possible()?;
-            return Ok(false);
+            return Ok(Outcome::Blocked);
         }
         if flags.raise_epochs && flags.yes && !flags.dry_run {
             eprint(&Box::pin(epochs::warnings(self.server, mirror, &self.selection)).await)?;
@@ -180,32 +212,35 @@ impl SwitchCommand<'_> {
         let response = self.send(request).await;
         let response = response.map_err(|error| self.consent.refusal(error))?;
         let mut result = response.switch;
+        self.note_topics(&result);
         if !is_running(&result) && !result.topics.is_empty() {
-            print(&self.dry_run_text(&result))?;
+            self.summary.details.active_clients = Some(strings(&result.active));
+            self.say(&self.dry_run_text(&result))?;
             if !flags.topics.all {
-                print(&Box::pin(self.split_warning(&result.topics)).await)?;
+                self.say(&Box::pin(self.split_warning(&result.topics)).await)?;
             }
             if flags.raise_epochs || self.clusters.has_shared_address() {
-                print(&Box::pin(epochs::forecast(self.server, mirror, &self.selection)).await)?;
+                self.say(&Box::pin(epochs::forecast(self.server, mirror, &self.selection)).await)?;
             }
 
             if let Some(obstacle) = &result.obstacle {
-                eprint(&format!("{prefix}the switch is blocked: {obstacle}\n"))?;
+                let message = format!("{prefix}the switch is blocked: {obstacle}\n");
+                self.summary.explain_failure(&message)?;
                 self.consent.ensure_possible()?;
-                return Ok(false);
+                return Ok(Outcome::Blocked);
             }
             if flags.dry_run && verdict.findings.iter().any(Finding::stalls_switch) {
-                eprint(&format!(
+                self.summary.explain_failure(&format!(
                     "{prefix}not ready to switch to {destination} yet. For the next step, run: \
                      truemirror status\n"
                 ))?;
-                return Ok(false);
+                return Ok(Outcome::Blocked);
             }
             if flags.dry_run {
-                print(&format!(
+                self.say(&format!(
                     "{prefix}ready to switch to {destination} (dry run, nothing was changed)\n"
                 ))?;
-                return Ok(true);
+                return Ok(Outcome::Ready);
             }
 
             let whose = if verdict.staying > 0 {
@@ -236,6 +271,12 @@ impl SwitchCommand<'_> {
         }
     }
 
+    fn note_topics(&mut self, result: &SwitchResult) {
+        let details = &mut self.summary.details;
+        details.topics = strings(&result.topics);
+        details.already_switched = strings(&result.stopped);
+    }
+
     fn prepared_text(&self, has_fence: bool) -> String {
         let step = if self.clusters.has_shared_address() && has_fence {
             "The clients can keep running."
@@ -263,14 +304,14 @@ impl SwitchCommand<'_> {
     }
 
     /// Prints the findings. Returns false if one of them is a blocker.
-    fn accepts_findings(&self, verdict: &SwitchVerdict) -> Result<bool, OperateError> {
+    fn accepts_findings(&mut self, verdict: &SwitchVerdict) -> Result<bool, OperateError> {
         let findings = verdict.findings.iter().cloned();
         let (obstacles, others): (Vec<_>, Vec<_>) = findings.partition(Finding::is_blocker);
         let (waits, warnings): (Vec<_>, Vec<_>) =
             others.into_iter().partition(Finding::is_awaited_by_switch);
         eprint(&findings::warnings_and_notes(warnings))?;
         for wait in waits {
-            print(&format!("Not ready to switch yet: {}\n", wait.text))?;
+            self.say(&format!("Not ready to switch yet: {}\n", wait.text))?;
         }
         let Some(first) = obstacles.first() else {
             return Ok(true);
@@ -281,7 +322,7 @@ impl SwitchCommand<'_> {
 
         let prefix = self.clusters.prefix();
         let label = format!("{prefix}the switch is blocked: ");
-        eprint(&findings::labelled(&label, &obstacles))?;
+        let blockers = findings::labelled(&label, &obstacles);
 
         let clients = if verdict.is_source_active {
             format!(
@@ -291,20 +332,21 @@ impl SwitchCommand<'_> {
         } else {
             ". To see the active cluster, run: truemirror status".to_owned()
         };
-        eprint(&format!("Nothing was changed{clients}\n"))?;
+        let message = format!("{blockers}Nothing was changed{clients}\n");
+        self.summary.explain_failure(&message)?;
         Ok(false)
     }
 
     /// Completes a command for which the server found only topics that are no longer mirrored, so
     /// that nothing is left to switch.
     async fn end_without_topics(
-        &self,
+        &mut self,
         mut result: SwitchResult,
         verdict: &SwitchVerdict,
-    ) -> Result<bool, OperateError> {
+    ) -> Result<Outcome, OperateError> {
         if !self.has_moved_all(verdict, &[])? {
             self.consent.ensure_possible()?;
-            return Ok(false);
+            return Ok(Outcome::Blocked);
         }
 
         // The dry run found nothing to confirm. The real request is still sent, because a pair (two
@@ -324,35 +366,44 @@ impl SwitchCommand<'_> {
             repeat_command: self.clusters.command("switch", &self.flags.topics),
             may_abandon_source: false,
             announcement: String::new(),
-            output: Output::Text,
+            output: self.output,
         };
-        if let Some(unfinished) = Box::pin(wait.unfinished_text()).await {
-            print(&unfinished)?;
+        let unfinished = Box::pin(wait.unfinished_text()).await;
+        if let Some(unfinished) = &unfinished {
+            self.say(unfinished)?;
         } else if verdict.carries_offsets {
-            print(&self.clusters.only_offsets_move(result.stopped.len()))?;
+            self.say(&self.clusters.only_offsets_move(result.stopped.len()))?;
         } else {
-            print(&self.clusters.nothing_to_do(result.stopped.len()))?;
+            self.say(&self.clusters.nothing_to_do(result.stopped.len()))?;
         }
         for warning in &result.active {
-            print(&format!("WARNING: {warning}\n"))?;
+            self.say(&format!("WARNING: {warning}\n"))?;
         }
+        self.summary.details.warnings = strings(&result.active);
         if self.flags.dry_run {
-            return Ok(true);
+            return Ok(unfinished.map_or(Outcome::AlreadyDone, |_| Outcome::InProgress));
         }
 
-        let is_writable = Box::pin(wait.run()).await?;
-        if is_writable {
-            print(&self.clusters.address())?;
+        if !Box::pin(wait.run()).await? {
+            self.summary.error = Some(format!(
+                "an earlier command has not completed. To wait again, run: {}",
+                wait.repeat_command
+            ));
+            return Ok(Outcome::Incomplete);
         }
-        Ok(is_writable)
+        self.summary.details.writable = true;
+        self.say(&self.clusters.address())?;
+        Ok(Outcome::AlreadyDone)
     }
 
     /// Announces the running switch, and follows its progress unless this is a dry run.
     async fn announce_and_follow(
-        &self,
+        &mut self,
         result: &SwitchResult,
         verdict: &SwitchVerdict,
-    ) -> Result<bool, OperateError> {
+    ) -> Result<Outcome, OperateError> {
+        self.note_topics(result);
+
         let BySide {
             source,
             destination,
@@ -370,32 +421,52 @@ impl SwitchCommand<'_> {
                  original options"
             )
         };
-        print(&(line + "\n"))?;
+        self.say(&(line + "\n"))?;
         if self.flags.dry_run {
-            return Ok(true);
+            return Ok(Outcome::InProgress);
         }
 
-        let following = follow(
-            self.server,
-            self.mirror,
-            self.clusters,
-            result.id,
-            self.flags.fence || self.clusters.has_shared_address(),
-        );
-        let Some(finished) = following.await? else {
-            return Ok(false);
-        };
-        print(&done_text(self.clusters, &finished, verdict))?;
+        let last = follow(self.server, self.mirror, result.id, self.output).await?;
+        self.summary.phases = phase_times(&last);
+        self.summary.details.warnings = strings(&last.warnings);
+        if last.step != SwitchStep::Done {
+            return self.end_unfinished(&last);
+        }
 
-        let moved = finished.topics.iter().cloned().collect();
-        print(&clients_text(self.server, self.mirror, self.clusters, &moved).await)?;
-        self.has_moved_all(verdict, &finished.topics)
+        // Topics that the source has added in the meantime have joined the switch.
+        self.summary.details.topics = strings(&last.topics);
+        self.say(&done_text(self.clusters, &last, verdict))?;
+
+        let moved = last.topics.iter().cloned().collect();
+        self.say(&clients_text(self.server, self.mirror, self.clusters, &moved).await)?;
+        if !self.has_moved_all(verdict, &last.topics)? {
+            return Ok(Outcome::Incomplete);
+        }
+        self.summary.details.writable = true;
+        Ok(Outcome::Done)
+    }
+
+    /// Explains a switch whose `last` known record does not show it as done.
+    fn end_unfinished(&mut self, last: &SwitchValue) -> Result<Outcome, OperateError> {
+        let may_have_fence = self.flags.fence || self.clusters.has_shared_address();
+        let unknown = || unknown_outcome_text(self.clusters, last, may_have_fence);
+        let (outcome, message) = match last.step {
+            SwitchStep::GivenUp => (
+                Outcome::Aborted,
+                aborted_text(self.mirror, self.clusters, last),
+            ),
+            SwitchStep::Restore => (Outcome::Incomplete, unknown()),
+            _ => (Outcome::Unknown, unknown()),
+        };
+
+        self.summary.explain_failure(&message)?;
+        Ok(outcome)
     }
 
     /// Checks that all topics that the switch had to move (`verdict.due`) are in `moved`, as exit
     /// code 0 promises. Otherwise prints the missing ones and returns false.
     fn has_moved_all(
-        &self,
+        &mut self,
         verdict: &SwitchVerdict,
         moved: &[Arc<str>],
     ) -> Result<bool, OperateError> {
@@ -410,13 +481,16 @@ impl SwitchCommand<'_> {
         let mut waits = verdict.findings.clone();
         waits.retain(Finding::is_awaited_by_switch);
         eprint(&findings::warnings(&waits))?;
-        eprint(&format!(
+
+        let not_switched = strings(&Vec::from_iter(due));
+        self.summary.explain_failure(&format!(
             "{}not switched, because mirroring has not started: {}\n\
              Keep these clients on {}, resolve the WARNING, and try again.\n",
             self.clusters.prefix(),
-            abridged(&Vec::from_iter(due), NAMED_TOPICS),
+            abridged(&not_switched, NAMED_TOPICS),
             self.clusters.names().source
         ))?;
+        self.summary.details.not_switched = not_switched;
         Ok(false)
     }
 

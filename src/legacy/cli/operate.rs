@@ -9,8 +9,8 @@ use std::time::Duration;
 use clap::Args;
 use truemirror_cli::exit;
 use truemirror_cli::operate::{
-    self, ChangeFlags, DescribeFlags, LimitArgs, OperateError, RemovalFlags, StopFlags,
-    SwitchFlags, Target, TopicArgs, duration, topic_pattern,
+    self, ChangeFlags, CommandSummary, DescribeFlags, LimitArgs, OperateError, RemovalFlags,
+    StopFlags, SwitchFlags, Target, TopicArgs, duration, topic_pattern,
 };
 use truemirror_domain::address::Address;
 use truemirror_terminal::selection::topic_list;
@@ -310,8 +310,10 @@ pub async fn switch(args: &SwitchArgs) -> Result<bool, OperateError> {
         fence: args.fence,
         raise_epochs: args.raise_epochs,
         ignore_rights: args.ignore_rights,
+        json: false,
     };
-    operate::switch(&target, &flags).await
+    let outcome = operate::switch(&target, &flags, &mut CommandSummary::default()).await?;
+    Ok(outcome.is_success())
 }
 
 /// Deletes a mirror. True if the mirror is deleted.
