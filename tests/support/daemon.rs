@@ -171,8 +171,13 @@ impl Daemon {
     /// Starts it again after [`Self::kill`] or [`Self::terminate`], with the same configuration.
     /// The log is continued.
     pub fn start_again(&mut self) {
+        self.start_again_with(&program());
+    }
+
+    /// Like [`Self::start_again`], with another build of truemirror.
+    pub fn start_again_with(&mut self, program: &str) {
         assert!(self.child.is_none(), "the daemon runs already");
-        self.launch(&program());
+        self.launch(program);
     }
 
     /// The configuration file, to be changed before [`Self::start_again`].

@@ -34,6 +34,7 @@ pub mod producer;
 pub mod prometheus;
 pub mod proxy;
 pub mod raw;
+pub mod released;
 pub mod security;
 pub mod segments;
 pub mod settings;

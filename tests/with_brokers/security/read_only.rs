@@ -37,7 +37,7 @@ pub(crate) fn deny(topic: &str) -> Rule {
 }
 
 /// The ACL that allows the user `mirror` to write to a topic.
-pub(super) fn allow(topic: &str) -> Rule {
+pub(crate) fn allow(topic: &str) -> Rule {
     rule((TOPIC, topic, LITERAL), "mirror", "*", WRITE, ALLOW)
 }
 

@@ -5,5 +5,6 @@ pub(crate) mod commands;
 pub(crate) mod fixtures;
 pub(crate) mod recovery;
 mod remedies;
+mod rollback;
 mod state_topic;
 mod upgrade;

@@ -2,26 +2,17 @@
 //! they have written, and work beside the previous release.
 
 mod long {
-    use tokio::process::Command;
-
     use crate::eventually;
     use crate::failback::pairs::{start_pair, wait_standing_by};
     use crate::support::daemon::{Daemon, config};
     use crate::support::kafka::{shared_pair, unique};
     use crate::support::operate::{done, operate, text};
     use crate::support::producer::records;
+    use crate::support::released::{PREVIOUS_RELEASE, released_program};
     use crate::support::settings::Settings;
     use crate::support::steps::{arrives, end, end_of, produce, reconfigure, reload, wait_in};
 
     const RELEASE_0_5_0: &str = "e423d559";
-    const PREVIOUS_RELEASE: &str = "11a30a6e";
-
-    async fn released_program(commit: &str) -> String {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
-        let output = Command::new(script).arg(commit).output().await.unwrap();
-        assert!(output.status.success(), "{}", text(&output.stderr));
-        text(&output.stdout).trim().to_owned()
-    }
 
     async fn wait_for_ready_status(daemon: &mut Daemon, lines: &[String]) {
         eventually!(
