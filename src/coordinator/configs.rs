@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::retention::{RETENTION_MS, Retention};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::ConfigChange;
@@ -18,14 +18,13 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn source_retention(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Retention> {
         let note = self.note(&NoteKind::SourceRetention.of(mirror, topic))?;
-        note.source_retention().cloned()
+        note.value::<kinds::SourceRetention>().cloned()
     }
 
     /// Returns, for each topic, the mismatches in its [`Note::ConfigMismatches`].
     #[doc(hidden)]
     pub fn config_mismatches(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<ConfigMismatch>> {
-        let mut noted =
-            self.note_values(NoteKind::ConfigMismatches, mirror, Note::config_mismatches);
+        let mut noted = self.note_values::<kinds::ConfigMismatches>(mirror);
         // An older version restarts mirroring of a topic without removing its recorded mismatches.
         // So keep only those of topics that clients still use.
         noted.retain(|topic, _| {
@@ -41,8 +40,7 @@ impl ReadModel {
     pub fn config_warnings(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<ConfigMismatch>> {
         let mut warnings = self.config_mismatches(mirror);
         let revived = self.noted_topics(NoteKind::Revived, mirror);
-        for (topic, limit) in self.note_values(NoteKind::LimitRaised, mirror, Note::suspended_limit)
-        {
+        for (topic, limit) in self.suspended_limits(mirror) {
             let record = self.topic(mirror, &topic).unwrap_or_default();
             if revived.contains(&topic) && limit.topic.may_be(record.destination_topic_id) {
                 warnings.entry(topic).or_default().push(limit.as_mismatch());

@@ -14,7 +14,7 @@ use truemirror_domain::state_topic::group_records::{
     GroupRecords, all_recorded_offsets, group_offsets_key, own_offsets,
 };
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{GroupValue, PartitionValue};
 use truemirror_domain::topics::prefix::TopicPrefix;
@@ -103,7 +103,7 @@ impl ReadModel {
         ids: BySide<TopicId>,
     ) -> bool {
         let note = self.note(&NoteKind::LateStart.of(mirror, topic));
-        let start = note.as_ref().and_then(Note::late_start);
+        let start = note.as_ref().and_then(Note::value::<kinds::LateStart>);
         start.is_some_and(|start| start.is_about(ids))
     }
 
@@ -124,7 +124,7 @@ impl ReadModel {
         };
 
         (began == Note::Began(start)).then(|| Beginning {
-            topics: self.note_values(NoteKind::OldEnds, mirror, Note::old_ends),
+            topics: self.note_values::<kinds::OldEnds>(mirror),
         })
     }
 

@@ -31,7 +31,7 @@ use truemirror_domain::state_topic::group_records::{
 };
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::permit::RepairPermit;
 use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::selection::SelectionNote;
@@ -169,7 +169,7 @@ decisions! {
             let note = draft.note(&NoteKind::SourceRetention.of(mirror, &topic));
             let configs = RecordedConfigs {
                 restored: draft.topic(mirror, &topic)?.restored_configs.clone(),
-                source_retention: note.and_then(Note::source_retention).cloned(),
+                source_retention: note.and_then(Note::value::<kinds::SourceRetention>).cloned(),
             };
             (!configs.restored.is_empty()).then_some((topic, configs))
         });
@@ -577,7 +577,7 @@ decisions! {
         offsets: OffsetsByPartition
     ) -> bool {
         let noted = draft.note(&NoteKind::LateStart.of(mirror, &topic));
-        if noted.and_then(Note::late_start).is_some_and(|start| start.is_about(ids)) {
+        if noted.and_then(Note::value::<kinds::LateStart>).is_some_and(|start| start.is_about(ids)) {
             return false;
         }
 

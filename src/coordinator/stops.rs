@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::stop::StopNote;
 use truemirror_domain::state_topic::values::MirrorPartition;
@@ -34,20 +34,21 @@ impl ReadModel {
     /// partitions ([`Note::EpochsNotRaised`]).
     #[doc(hidden)]
     pub fn epochs_not_raised(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Arc<str>> {
-        self.note_values(NoteKind::EpochsNotRaised, mirror, Note::epochs_not_raised)
+        self.note_values::<kinds::EpochsNotRaised>(mirror)
     }
 
     /// Returns the `StopNote` of each stopped topic.
     #[doc(hidden)]
     pub fn stop_notes(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, StopNote> {
-        self.pick_stops(mirror, Note::stop)
+        self.pick_stops(mirror, Note::value::<kinds::Stop>)
     }
 
     /// The topics whose stop has no result yet.
     #[doc(hidden)]
     pub fn running_stops(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, StopNote> {
         self.pick_stops(mirror, |note| {
-            note.stop().filter(|stop| stop.result.is_none())
+            note.value::<kinds::Stop>()
+                .filter(|stop| stop.result.is_none())
         })
     }
 
@@ -95,7 +96,7 @@ impl ReadModel {
         mirror: &Arc<str>,
         pick: fn(&Note) -> Option<&StopNote>,
     ) -> BTreeMap<Arc<str>, StopNote> {
-        let mut stops = self.note_values(NoteKind::Stop, mirror, pick);
+        let mut stops = self.pick_notes(NoteKind::Stop, mirror, pick);
 
         // An older version restarts mirroring of a topic without removing its `StopNote`. So ignore
         // the notes of topics that are mirrored again.
@@ -110,7 +111,7 @@ impl ReadModel {
     pub fn source_wait(&self, mirror: &Arc<str>, topic: &Arc<str>) -> SourceWait {
         let key = NoteKind::Stop.of(mirror, topic);
         let wait = self.with_mirror_shard(mirror, |shard| {
-            let stop = shard.notes().get(&key)?.stop()?;
+            let stop = shard.notes().get(&key)?.value::<kinds::Stop>()?;
             Some(SourceWait {
                 has_answered: stop.source_has_answered,
                 is_abandoned: stop.is_abandoned,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::Shard;
-use truemirror_domain::state_topic::notes::{Note, NoteKind, notes_about};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds, notes_about};
 use truemirror_domain::state_topic::unmirrored::{
     KeptCopy, OldRecords, Outlook, UnmirroredCause, Wipe,
 };
@@ -33,7 +33,7 @@ impl ReadModel {
         }
         Some(
             self.note(&NoteKind::Unmirrored.of(mirror, topic))?
-                .unmirrored()?
+                .value::<kinds::Unmirrored>()?
                 .cause,
         )
     }
@@ -56,7 +56,7 @@ impl ReadModel {
     /// What is known about the copies of the topics that the source has deleted.
     #[doc(hidden)]
     pub fn kept_copies(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, KeptCopy> {
-        self.note_values(NoteKind::KeptCopy, mirror, Note::kept_copy)
+        self.note_values::<kinds::KeptCopy>(mirror)
     }
 
     /// What will happen to the old copy of a recreated topic.
@@ -104,7 +104,7 @@ impl ReadModel {
     /// of the topic that they were saved to (the *rescue topic*).
     #[doc(hidden)]
     pub fn old_records(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OldRecords> {
-        self.note_values(NoteKind::OldRecords, mirror, Note::old_records)
+        self.note_values::<kinds::OldRecords>(mirror)
     }
 
     /// True if this rescue topic has the records of a deleted topic. Looks at all mirrors,

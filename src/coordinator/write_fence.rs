@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::AclRule;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::kinds;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::read_fence::{ReadFences, read_denials};
@@ -30,7 +30,7 @@ impl ReadModel {
     /// Returns, for each topic, the principals to which the mirror denies Read on the standby.
     #[doc(hidden)]
     pub fn read_fences(&self, mirror: &Arc<str>) -> ReadFences {
-        self.note_values(NoteKind::ReadFence, mirror, Note::read_fence)
+        self.note_values::<kinds::ReadFence>(mirror)
     }
 
     /// The ACLs of the write fence and the read fence at the mirror's destination, except those that

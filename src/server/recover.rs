@@ -11,7 +11,7 @@ use std::time::Duration;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::shard::{PartitionWrite, Refusal};
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::stop::StopNote;
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
@@ -201,7 +201,7 @@ impl MirrorService {
         let stop = model.note(&NoteKind::Stop.of(mirror, topic));
         let may_be_missing_records = stop
             .as_ref()
-            .and_then(Note::stop)
+            .and_then(Note::value::<kinds::Stop>)
             .is_some_and(StopNote::may_be_missing_records);
 
         (is_rescue_topic(topic) || has_noted_finding || is_incomplete || may_be_missing_records)

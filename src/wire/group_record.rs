@@ -58,7 +58,8 @@ mod fields {
         }
     }
 }
-use fields::{CommitsFields, ConfigsFields, InheritedFields, OffsetFields};
+use fields::{CommitsFields, ConfigsFields};
+pub(super) use fields::{InheritedFields, OffsetFields};
 
 /// Writes the type and the names of a key: mirror, topic, group.
 pub(super) fn put_key(w: &mut Writer, layout: Layout, mirror: &Arc<str>, key: &GroupKey) {
@@ -93,12 +94,12 @@ pub(super) fn take_key(
     Ok((mirror, key))
 }
 
-fn to_fields(offsets: impl IntoIterator<Item = (i32, i64)>) -> Vec<OffsetFields> {
+pub(super) fn to_fields(offsets: impl IntoIterator<Item = (i32, i64)>) -> Vec<OffsetFields> {
     let fields = |(partition, offset)| OffsetFields { partition, offset };
     offsets.into_iter().map(fields).collect()
 }
 
-fn from_fields<T: FromIterator<(i32, i64)>>(fields: &[OffsetFields]) -> T {
+pub(super) fn from_fields<T: FromIterator<(i32, i64)>>(fields: &[OffsetFields]) -> T {
     let pair = |entry: &OffsetFields| (entry.partition, entry.offset);
     fields.iter().map(pair).collect()
 }

@@ -19,3 +19,25 @@ wire_struct! {
         reason: Arc<str> [0..],
     }
 }
+
+impl ReadFenceFields {
+    pub(crate) fn of(principals: &[Arc<str>]) -> Self {
+        let principals = principals.to_vec();
+        Self { principals }
+    }
+
+    pub(crate) fn into_note(self) -> Vec<Arc<str>> {
+        self.principals
+    }
+}
+
+impl EpochsNotRaisedFields {
+    pub(crate) fn of(reason: &Arc<str>) -> Self {
+        let reason = Arc::clone(reason);
+        Self { reason }
+    }
+
+    pub(crate) fn into_note(self) -> Arc<str> {
+        self.reason
+    }
+}

@@ -226,7 +226,7 @@ impl FenceFields {
         }
     }
 
-    pub(crate) fn into_fence(self) -> LeftFence {
+    pub(crate) fn into_note(self) -> LeftFence {
         LeftFence {
             denies_all_users: self.denies_all_users,
             principals: self.principals,

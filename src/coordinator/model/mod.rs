@@ -25,7 +25,9 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords};
-use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind, notes_about, notes_of};
+use truemirror_domain::state_topic::notes::{
+    Note, NoteKey, NoteKind, NoteType, kinds, notes_about, notes_of,
+};
 use truemirror_domain::state_topic::route;
 use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -170,7 +172,7 @@ impl ReadModel {
             notes_about(followed.shown().notes(), NoteKind::LateStart, &name.topic)
         });
         notes
-            .filter_map(|(_, note)| note.late_start())
+            .filter_map(|(_, note)| note.value::<kinds::LateStart>())
             .map(|start| start.first_offset(name.partition, ids.source, ids.destination))
             .max()
             .unwrap_or(0)
@@ -183,7 +185,7 @@ impl ReadModel {
             .iter()
             .flat_map(|followed| notes_about(followed.shown().notes(), NoteKind::Compacted, topic));
         notes
-            .filter_map(|(mirror, note)| Some((mirror, note.compaction()?.clone())))
+            .filter_map(|(mirror, note)| Some((mirror, note.value::<kinds::Compacted>()?.clone())))
             .collect()
     }
 
@@ -257,14 +259,21 @@ impl ReadModel {
     /// The topics of a mirror that have a note of this kind.
     #[doc(hidden)]
     pub fn noted_topics(&self, kind: NoteKind, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
-        self.note_values(kind, mirror, |_| Some(&()))
+        self.pick_notes(kind, mirror, |_| Some(&()))
             .into_keys()
             .collect()
     }
 
     /// The values of the notes of one kind, by topic.
     #[doc(hidden)]
-    pub fn note_values<T: Clone>(
+    pub fn note_values<Kind: NoteType>(
+        &self,
+        mirror: &Arc<str>,
+    ) -> BTreeMap<Arc<str>, Kind::Value> {
+        self.pick_notes(Kind::KIND, mirror, Kind::value_of)
+    }
+
+    pub(crate) fn pick_notes<T: Clone>(
         &self,
         kind: NoteKind,
         mirror: &Arc<str>,
@@ -282,7 +291,7 @@ impl ReadModel {
     #[doc(hidden)]
     pub fn finished(&self, mirror: &Arc<str>) -> Finished {
         Finished {
-            topics: self.note_values(NoteKind::Finished, mirror, Note::finished_on),
+            topics: self.note_values::<kinds::Finished>(mirror),
             is_whole_mirror: self
                 .note(&NoteKind::MirrorFinished.of_mirror(mirror))
                 .is_some(),
@@ -543,7 +552,7 @@ impl ReadModel {
     /// The notes about the topics that are no longer mirrored.
     #[doc(hidden)]
     pub fn unmirrored(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Unmirrored> {
-        self.note_values(NoteKind::Unmirrored, mirror, Note::unmirrored)
+        self.note_values::<kinds::Unmirrored>(mirror)
     }
 
     /// The topics that are no longer mirrored for this cause.

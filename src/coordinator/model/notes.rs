@@ -12,7 +12,8 @@ use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::state_topic::early_rescue::EarlyRescue;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::late_start::LateStart;
-use truemirror_domain::state_topic::notes::{Note, NoteKind, notes_about};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds, notes_about};
+use truemirror_domain::state_topic::size_limit::{RaisedLimit, SuspendedLimit};
 use truemirror_domain::types::{TopicId, TopicPartition};
 
 use super::ReadModel;
@@ -26,7 +27,8 @@ impl ReadModel {
         let notes = shards.iter().flat_map(|followed| {
             notes_about(followed.shown().notes(), NoteKind::ActiveFrom, &name.topic).into_values()
         });
-        let log_starts = notes.filter_map(|note| note.active_from()?.of_topic(topic_id));
+        let log_starts =
+            notes.filter_map(|note| note.value::<kinds::ActiveFrom>()?.of_topic(topic_id));
 
         // A partition that was added after the note was written began at offset 0.
         log_starts
@@ -38,14 +40,14 @@ impl ReadModel {
     /// ([`Note::FirstEnds`]).
     #[doc(hidden)]
     pub fn first_ends(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OffsetsByPartition> {
-        self.note_values(NoteKind::FirstEnds, mirror, Note::ends)
+        self.note_values::<kinds::FirstEnds>(mirror)
     }
 
     /// Returns, for each topic whose older records were skipped, where mirroring began
     /// ([`Note::LateStart`]).
     #[doc(hidden)]
     pub fn late_starts(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, LateStart> {
-        self.note_values(NoteKind::LateStart, mirror, Note::late_start)
+        self.note_values::<kinds::LateStart>(mirror)
     }
 
     /// The persistent differences between the mirror's two clusters ([`Note::Differences`]).
@@ -80,7 +82,7 @@ impl ReadModel {
             )
             .into_values()
         });
-        notes.find_map(Note::early_rescue).cloned()
+        notes.find_map(Note::value::<kinds::EarlyRescue>).cloned()
     }
 
     /// Returns, for each partition, where mirroring ended in the failover that left the records of
@@ -96,9 +98,25 @@ impl ReadModel {
         })
     }
 
+    /// The topics whose `retention.bytes` a stop has raised.
+    #[doc(hidden)]
+    pub fn raised_limits(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, RaisedLimit> {
+        self.pick_notes(NoteKind::LimitRaised, mirror, |note| {
+            note.value::<kinds::LimitRaised>()?.size.as_ref()
+        })
+    }
+
+    /// The topics whose `retention.ms` a stop has left unlimited.
+    #[doc(hidden)]
+    pub fn suspended_limits(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, SuspendedLimit> {
+        self.pick_notes(NoteKind::LimitRaised, mirror, |note| {
+            note.value::<kinds::LimitRaised>()?.time.as_ref()
+        })
+    }
+
     /// The client quotas that a mirror has found on its source. Other mirrors must not undo them.
     #[doc(hidden)]
     pub fn quota_notes(&self, mirror: &Arc<str>) -> QuotaNotes {
-        self.note_values(NoteKind::Quota, mirror, Note::quota)
+        self.note_values::<kinds::Quota>(mirror)
     }
 }

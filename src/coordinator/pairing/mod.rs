@@ -28,7 +28,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::commands::{PromotionCause, Scope};
 use truemirror_domain::state_topic::failover_point::{FailoverPoint, OldCluster};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
-use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::notes::{NoteKind, kinds};
 use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::stop::StopNote;
@@ -470,12 +470,20 @@ impl Pairing {
 
     fn their_failover(&self, topic: &Arc<str>) -> Option<FailoverPoint> {
         let key = NoteKind::FailoverTime.of(&self.names.pair, topic);
-        self.upstream.model()?.note(&key)?.failover_point().cloned()
+        self.upstream
+            .model()?
+            .note(&key)?
+            .value::<kinds::FailoverTime>()
+            .cloned()
     }
 
     fn their_stop(&self, topic: &Arc<str>) -> Option<StopNote> {
         let key = NoteKind::Stop.of(&self.names.pair, topic);
-        self.upstream.model()?.note(&key)?.stop().cloned()
+        self.upstream
+            .model()?
+            .note(&key)?
+            .value::<kinds::Stop>()
+            .cloned()
     }
 
     /// True while the opposite mirror's failover may still find our destination up, although that

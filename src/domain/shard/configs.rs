@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::draft::Draft;
-use crate::state_topic::notes::{Note, NoteKind};
+use crate::state_topic::notes::{Note, NoteKind, kinds};
 use crate::state_topic::retention::Retention;
 use crate::state_topic::values::TopicValue;
 use crate::topics::desired::Values;
@@ -35,7 +35,9 @@ impl Draft<'_> {
         effective: &Values,
     ) {
         let key = NoteKind::ConfigMismatches.of(mirror, topic);
-        let noted = self.note(&key).and_then(Note::config_mismatches);
+        let noted = self
+            .note(&key)
+            .and_then(Note::value::<kinds::ConfigMismatches>);
         let mut mismatches = noted.cloned().unwrap_or_default();
         mismatches.retain(|mismatch| {
             effective

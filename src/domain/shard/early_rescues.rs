@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::draft::Draft;
 use crate::state_topic::early_rescue::{EarlyRescue, EarlyRescues, Fate};
 use crate::state_topic::log_offsets::LogOffsets;
-use crate::state_topic::notes::{Note, NoteKey, NoteKind};
+use crate::state_topic::notes::{Note, NoteKey, NoteKind, kinds};
 use crate::state_topic::values::TopicValue;
 
 impl Draft<'_> {
@@ -33,7 +33,7 @@ impl Draft<'_> {
         let rescues = stored.chain(drafted).filter_map(|key| {
             Some((
                 Arc::clone(&key.topic),
-                self.note(key)?.early_rescue()?.clone(),
+                self.note(key)?.value::<kinds::EarlyRescue>()?.clone(),
             ))
         });
         rescues.collect()
@@ -56,7 +56,7 @@ impl Draft<'_> {
     ) -> bool {
         let earlier = self
             .note(&NoteKind::EarlyRescue.of(mirror, rescue_topic))
-            .and_then(Note::early_rescue);
+            .and_then(Note::value::<kinds::EarlyRescue>);
         let may_continue = earlier.is_none_or(|earlier| earlier.fate == Fate::Undecided)
             && self
                 .topic(mirror, &rescue.topic)

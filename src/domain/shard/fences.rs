@@ -9,7 +9,7 @@ use super::{Draft, FenceChange};
 use crate::access::acls::AclRule;
 use crate::access::authorizer::EVERYBODY;
 use crate::failback::planner::Standby;
-use crate::state_topic::notes::{Note, NoteKind};
+use crate::state_topic::notes::{Note, NoteKind, kinds};
 use crate::topics::fence::{FenceKind, Listing};
 use crate::topics::write_fence::may_take_over;
 
@@ -50,7 +50,7 @@ impl Draft<'_> {
             FenceKind::Write => record.map(|record| record.write_fences.denied.clone()),
             FenceKind::Read => {
                 let note = self.note(&NoteKind::ReadFence.of(mirror, topic));
-                note.and_then(Note::read_fence).cloned()
+                note.and_then(Note::value::<kinds::ReadFence>).cloned()
             }
         };
         principals.unwrap_or_default()

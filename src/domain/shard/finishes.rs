@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::Draft;
 use crate::side::Side;
 use crate::state_topic::finished::Finished;
-use crate::state_topic::notes::{Note, NoteKind};
+use crate::state_topic::notes::{Note, NoteKind, kinds};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::unmirrored::LeftFence;
 use crate::state_topic::values::TopicValue;
@@ -121,7 +121,11 @@ impl Draft<'_> {
     #[doc(hidden)]
     pub fn take_left_fence(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         let key = NoteKind::LeftFence.of(mirror, topic);
-        let Some(fence) = self.note(&key).and_then(Note::left_fence).cloned() else {
+        let Some(fence) = self
+            .note(&key)
+            .and_then(Note::value::<kinds::LeftFence>)
+            .cloned()
+        else {
             return;
         };
         if !self.topic(mirror, topic).is_some_and(may_take_over) {

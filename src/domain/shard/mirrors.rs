@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::{Draft, Refusal};
 use crate::failback::history::History;
 use crate::side::Side;
+use crate::state_topic::notes::kinds;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::switch::SwitchValue;
 use crate::state_topic::values::{
@@ -111,7 +112,8 @@ impl Draft<'_> {
     /// truncating or recreating any topic of that name.
     fn leave_finished_to_clients(&mut self, mirror: &Arc<str>) {
         for (key, note) in &self.shard.notes {
-            if key.mirror == *mirror && note.finished_on() == Some(&Side::Destination) {
+            if key.mirror == *mirror && note.value::<kinds::Finished>() == Some(&Side::Destination)
+            {
                 let left = StoppedTopicValue {
                     mirror: Arc::clone(mirror),
                     destination_topic_id: TopicId::default(),

@@ -140,7 +140,7 @@ impl Draft<'_> {
         topic: &Arc<str>,
         desired: DesiredState,
     ) {
-        for kind in NoteKind::ALL {
+        for &kind in NoteKind::ALL {
             if kind.lifetime().ends_with(desired) {
                 self.remove_note(kind.of(mirror, topic));
             }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::Draft;
 use crate::state_topic::log_offsets::LogOffsets;
-use crate::state_topic::notes::{Note, NoteKind};
+use crate::state_topic::notes::{Note, NoteKind, kinds};
 use crate::state_topic::permit::{Grantor, RepairPermit};
 use crate::state_topic::state::DesiredState;
 use crate::types::TopicId;
@@ -17,7 +17,7 @@ use crate::types::TopicId;
 impl Draft<'_> {
     fn permit(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&RepairPermit> {
         self.note(&NoteKind::RepairAllowed.of(mirror, topic))?
-            .permit()
+            .value::<kinds::RepairAllowed>()
     }
 
     /// Called when the old active cluster returns after a failover. Grants a permit on behalf of
@@ -119,7 +119,10 @@ impl Draft<'_> {
         lost: BTreeMap<i32, Range<i64>>,
     ) {
         let noted = self.note(&NoteKind::Expired.of(mirror, topic));
-        let mut ranges = noted.and_then(Note::expired).cloned().unwrap_or_default();
+        let mut ranges = noted
+            .and_then(Note::value::<kinds::Expired>)
+            .cloned()
+            .unwrap_or_default();
         for (index, range) in lost {
             let merged = ranges.entry(index).or_insert_with(|| range.clone());
             *merged = merged.start.min(range.start)..merged.end.max(range.end);

@@ -12,7 +12,7 @@ use crate::failback::planner::plan;
 use crate::failback::snapshot::Direction;
 use crate::state_topic::failover_point::{FailoverPoint, OldCluster};
 use crate::state_topic::log_offsets::LogOffsets;
-use crate::state_topic::notes::{Note, NoteKey, NoteKind};
+use crate::state_topic::notes::{Note, NoteKey, NoteKind, kinds};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::stop::{StopNote, StopResult};
 use crate::state_topic::unmirrored::Unmirrored;
@@ -32,7 +32,8 @@ pub struct StopFacts {
 
 impl Draft<'_> {
     fn stop_note(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&StopNote> {
-        self.note(&NoteKind::Stop.of(mirror, topic))?.stop()
+        self.note(&NoteKind::Stop.of(mirror, topic))?
+            .value::<kinds::Stop>()
     }
 
     /// Stops topics for an operator, and writes a stop note for each topic whose clients move off
@@ -140,7 +141,7 @@ impl Draft<'_> {
     #[doc(hidden)]
     pub fn due_failover_times(&self) -> Vec<(NoteKey, OldCluster)> {
         let has_result = |note: Option<&Note>| {
-            note.and_then(Note::stop)
+            note.and_then(Note::value::<kinds::Stop>)
                 .is_some_and(|stop| stop.result.is_some())
         };
         let is_switched = |key: &NoteKey| {
@@ -155,7 +156,7 @@ impl Draft<'_> {
             .map(|key| {
                 let stop = self.stop_note(&key.mirror, &key.topic);
                 let key = NoteKind::FailoverTime.of(&key.mirror, &key.topic);
-                let point = self.note(&key).and_then(Note::failover_point);
+                let point = self.note(&key).and_then(Note::value::<kinds::FailoverTime>);
                 let old_cluster = OldCluster::of(point, stop);
                 (key, old_cluster)
             })

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::Draft;
-use crate::state_topic::notes::{Note, NoteKind};
+use crate::state_topic::notes::{Note, NoteKind, kinds};
 use crate::state_topic::switch::SwitchStep;
 use crate::state_topic::unmirrored::{KeptCopy, Outlook, Unmirrored, UnmirroredCause};
 use crate::topics::wipe::WipeChange;
@@ -25,7 +25,7 @@ impl Draft<'_> {
     #[doc(hidden)]
     pub fn unmirrored(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&Unmirrored> {
         self.note(&NoteKind::Unmirrored.of(mirror, topic))?
-            .unmirrored()
+            .value::<kinds::Unmirrored>()
     }
 
     /// True if the topic is unmirrored, or `truemirror finish` has ended its mirroring. Commands
@@ -124,7 +124,7 @@ impl Draft<'_> {
 
     fn kept_copy(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&KeptCopy> {
         self.note(&NoteKind::KeptCopy.of(mirror, topic))?
-            .kept_copy()
+            .value::<kinds::KeptCopy>()
     }
 
     /// Stores the facts about a kept copy. Returns false and writes nothing unless the topic still

@@ -15,6 +15,7 @@ pub mod late_start;
 pub mod leader_epochs;
 pub mod log_offsets;
 pub mod note_lifetime;
+pub mod note_table;
 pub mod notes;
 pub mod permit;
 pub mod retention;

@@ -1,10 +1,6 @@
-//! Defines how long each kind of *note* stays in the state topic. A note is a small record with one
-//! fact about a mirror or a topic. The code that writes a note may also remove it earlier.
-//!
-//! A topic is *stopped* when a switch or failover ends its mirroring and makes it writable, and
-//! *started* when its mirroring begins again.
+//! Defines how long a note stays in the state topic. The code that writes a note may also remove it
+//! earlier.
 
-use super::notes::NoteKind;
 use super::state::DesiredState;
 
 /// The event at which a note is removed at the latest.
@@ -47,56 +43,5 @@ impl NoteLifetime {
 
     pub const fn outlives_mirror(self) -> bool {
         matches!(self, Self::BeyondMirror)
-    }
-}
-
-impl NoteKind {
-    pub const fn lifetime(self) -> NoteLifetime {
-        match self {
-            Self::Repaired | Self::RepairAllowed | Self::Chosen | Self::Returned => {
-                NoteLifetime::UntilStop
-            }
-            Self::FirstEnds
-            | Self::Acknowledged
-            | Self::Stop
-            | Self::ActiveFrom
-            | Self::ExcessBytes
-            | Self::FailoverTime
-            | Self::ConfigMismatches
-            | Self::InSwitch
-            | Self::Revived => NoteLifetime::UntilStart,
-            // `Switched` describes the last stop, so a start should remove it. But an older version
-            // leaves the note in place, so the next stop removes it too. A switch writes the note
-            // only after it has stopped the topic, so its own note survives.
-            Self::FenceRemoved
-            | Self::Switched
-            | Self::UnreadEndsAccepted
-            | Self::EpochsNotRaised => NoteLifetime::UntilStartOrStop,
-            Self::Ended
-            | Self::OldEnds
-            | Self::Began
-            | Self::Quota
-            | Self::Selection
-            | Self::CommitsAhead
-            | Self::Expired
-            | Self::Replicas
-            | Self::OtherStateTopic
-            | Self::Differences
-            | Self::MirrorFinished
-            | Self::FailoverOffsets
-            | Self::SourceRetention
-            | Self::Unmirrored
-            | Self::KeptCopy
-            | Self::Resumed
-            | Self::SourceWiped
-            | Self::FirstSeen
-            | Self::TakenBack => NoteLifetime::UntilTopicEnds,
-            Self::Finished | Self::LeftFence | Self::LimitRaised | Self::ReadFence => {
-                NoteLifetime::BeyondFinish
-            }
-            Self::LateStart | Self::Compacted | Self::EarlyRescue | Self::OldRecords => {
-                NoteLifetime::BeyondMirror
-            }
-        }
     }
 }

@@ -12,7 +12,6 @@ use truemirror_domain::failover::forecast::Uncopied;
 use truemirror_domain::seen::{Readings, Seen};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::finished::Finished;
-use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::retention::RETENTION_MS;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::Values;
@@ -168,8 +167,10 @@ impl<'r> DetailReader<'r> {
         }
 
         let limits = BySide::from_fn(|side| {
-            let sizes = finished_limits(facts, finished, side, Note::raised_limit).into_keys();
-            let times = finished_limits(facts, finished, side, Note::suspended_limit).into_keys();
+            let sizes =
+                finished_limits(facts, finished, side, ReadModel::raised_limits).into_keys();
+            let times =
+                finished_limits(facts, finished, side, ReadModel::suspended_limits).into_keys();
             sizes
                 .map(|topic| (topic, RETENTION_BYTES))
                 .chain(times.map(|topic| (topic, RETENTION_MS)))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use truemirror_coordinator::PairRecords;
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{NoteKind, kinds};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::write_fence::KEEP_FENCE;
 
@@ -114,9 +114,7 @@ fn missing_records(facts: &MirrorFacts<'_>) -> Option<Finding> {
 }
 
 fn expired_records(facts: &MirrorFacts<'_>) -> Option<Finding> {
-    let notes = facts
-        .states
-        .note_values(NoteKind::Expired, facts.mirror, Note::expired);
+    let notes = facts.states.note_values::<kinds::Expired>(facts.mirror);
     let texts = notes.into_iter().map(|(name, lost)| {
         let ranges = lost.iter().map(|(index, offsets)| {
             format!(

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::early_rescue::{EarlyRescue, EarlyRescues};
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::kinds;
 
 use super::words::in_words;
 use crate::facts::mirror::MirrorFacts;
@@ -32,10 +32,7 @@ pub(crate) fn has_records_to_replay(facts: &MirrorFacts<'_>, rescue_topic: &Arc<
 }
 
 pub(crate) fn early_rescue_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
-    let mut rescues =
-        facts
-            .states
-            .note_values(NoteKind::EarlyRescue, facts.mirror, Note::early_rescue);
+    let mut rescues = facts.states.note_values::<kinds::EarlyRescue>(facts.mirror);
     if rescues.is_empty() {
         return Vec::new();
     }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use truemirror_domain::gate::Destruction;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::Side;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::size_limit::RaisedLimit;
 use truemirror_domain::topics::size_limit::RETENTION_BYTES;
 use truemirror_domain::types::TopicPartition;
@@ -31,10 +30,7 @@ pub(crate) type RaisedLimits = BTreeMap<Arc<str>, RaisedLimit>;
 /// cluster like any other config. So it must be lowered on the cluster that is active now,
 /// whichever site raised it.
 pub(crate) fn raised_limits(facts: &MirrorFacts<'_>, side: Side) -> RaisedLimits {
-    let mut limits =
-        facts
-            .states
-            .note_values(NoteKind::LimitRaised, facts.mirror, Note::raised_limit);
+    let mut limits = facts.states.raised_limits(facts.mirror);
     limits.retain(|name, limit| {
         let is_same_topic = limit
             .log_ends

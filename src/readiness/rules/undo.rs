@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::Side;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::retention::RETENTION_MS;
 use truemirror_domain::state_topic::size_limit::SuspendedLimit;
 
@@ -75,7 +75,7 @@ pub(crate) fn unfinished_undo_finding(
 /// After the switch back that is the source, to which the unlimited value was synced.
 pub(crate) fn suspended_limits(facts: &MirrorFacts<'_>, side: Side) -> SuspendedLimits {
     let states = facts.states;
-    let mut limits = states.note_values(NoteKind::LimitRaised, facts.mirror, Note::suspended_limit);
+    let mut limits = states.suspended_limits(facts.mirror);
     limits.retain(|name, limit| {
         limit.topic.may_be(facts.topic_ids(name).destination)
             && facts.active_side_of(name) == Some(side)

@@ -12,7 +12,7 @@ use truemirror_domain::failback::repair_guard::{RepairGuard, no_permit};
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::gate::{Clearance, Destruction, Passage, RescueDue};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::permit::{Approval, Grantor, RepairPermit};
 use truemirror_removal::Subject;
 
@@ -125,7 +125,10 @@ pub(super) async fn read_permit(
     topic: &Arc<str>,
 ) -> Result<Option<RepairPermit>, StepError> {
     let note = context.read_note(topic, NoteKind::RepairAllowed).await?;
-    Ok(note.as_ref().and_then(Note::permit).cloned())
+    Ok(note
+        .as_ref()
+        .and_then(Note::value::<kinds::RepairAllowed>)
+        .cloned())
 }
 
 /// Updates the permit after a truncation that left these log `ends`. If the topic needs approval,

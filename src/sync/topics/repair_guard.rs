@@ -13,7 +13,7 @@ use truemirror_domain::failback::repair_guard::{DivergenceFacts, RepairGuard};
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::late_start::LateStart;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::permit::Grantor;
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::types::{TopicId, TopicPartition};
@@ -151,7 +151,7 @@ pub(super) async fn repair_guard(
             adopted_below: Some(value.adopted_below).filter(|end| *end >= 0),
             repaired_end: repaired
                 .as_ref()
-                .and_then(Note::ends)
+                .and_then(Note::value::<kinds::Repaired>)
                 .map(|ends| ends.get(index).copied().unwrap_or(0)),
             never_copied,
         };

@@ -21,7 +21,7 @@ use truemirror_domain::failback::direction::MirrorPhase;
 use truemirror_domain::failback::planner::{Plan, TopicPlan};
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::state_topic::early_rescue::{EarlyRescue, Fate};
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::permit::RepairPermit;
 use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -141,7 +141,7 @@ fn returned_topics(context: &Context, plan: &Plan) -> Vec<Arc<str>> {
 /// Returns the permits that are no longer needed, because both logs of their topics are equal.
 fn used_permits(context: &Context, topics: &TopicTable) -> BTreeMap<Arc<str>, RepairPermit> {
     let model = context.states.model();
-    let mut permits = model.note_values(NoteKind::RepairAllowed, &context.mirror, Note::permit);
+    let mut permits = model.note_values::<kinds::RepairAllowed>(&context.mirror);
     permits.retain(|name, _| {
         topics
             .get(name)
@@ -155,7 +155,7 @@ fn used_permits(context: &Context, topics: &TopicTable) -> BTreeMap<Arc<str>, Re
 /// but that is not recorded yet.
 fn ended_rescues(context: &Context, topics: &TopicTable) -> Vec<Arc<str>> {
     let model = context.states.model();
-    let rescues = model.note_values(NoteKind::EarlyRescue, &context.mirror, Note::early_rescue);
+    let rescues = model.note_values::<kinds::EarlyRescue>(&context.mirror);
     let has_ended = |rescue: &EarlyRescue| {
         let is_rescued = |index| rescue.saved.contains_key(&index);
         let topic = topics.get(&rescue.topic);

@@ -14,7 +14,7 @@ use truemirror_domain::gate::Destruction;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::size_limit::{RaisedLimit, RaisedRetention};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::ConfigChange;
@@ -103,7 +103,7 @@ pub(super) async fn note_excess(
     .await;
 
     let model = context.states.model();
-    let noted = model.note_values(NoteKind::ExcessBytes, &context.mirror, Note::excess_bytes);
+    let noted = model.note_values::<kinds::ExcessBytes>(&context.mirror);
     let mut changed = Vec::new();
     for (name, limit) in limits {
         let Some(copy) = listings.destination.topics.get(&name) else {
@@ -192,7 +192,7 @@ pub(super) async fn raise_retention_bytes(
         let earlier = context.states.model().note(&key);
         let raised = RaisedRetention {
             size: Some(raised),
-            time: earlier.as_ref().and_then(Note::suspended_limit).copied(),
+            time: earlier.and_then(|note| note.value::<kinds::LimitRaised>()?.time),
         };
         notes.push((Arc::clone(name), Note::LimitRaised(raised)));
     }
@@ -268,7 +268,10 @@ fn raised_limit(
         let sizes = PartitionSizes {
             copy: measured.sizes.destination.get(&partition).copied(),
             original: measured.sizes.source.get(&partition).copied(),
-            last_excess: excess_note.as_ref().and_then(Note::excess_bytes).copied(),
+            last_excess: excess_note
+                .as_ref()
+                .and_then(Note::value::<kinds::ExcessBytes>)
+                .copied(),
             offsets: end.unwrap_or(i64::MAX).saturating_sub(start),
         };
         let of_partition = sizes.needed_limit(limit);
@@ -299,7 +302,10 @@ fn limit_of_owner(context: &Context, name: &Arc<str>, limit: i64) -> i64 {
     let pair = context.upstream.model().zip(context.pair());
     let theirs = pair.and_then(|(model, pair)| model.note(&NoteKind::LimitRaised.of(pair, name)));
 
-    let mut earlier = ours.iter().chain(&theirs).filter_map(Note::raised_limit);
+    let mut earlier = ours
+        .iter()
+        .chain(&theirs)
+        .filter_map(|note| note.value::<kinds::LimitRaised>()?.size.as_ref());
     earlier
         .find(|earlier| earlier.raised == limit)
         .map_or(limit, |earlier| earlier.original)

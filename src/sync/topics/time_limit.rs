@@ -13,7 +13,7 @@ use futures::{StreamExt, stream};
 use tokio::time::timeout;
 use tracing::warn;
 use truemirror_domain::replay::expiry::Retention;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::retention::RETENTION_MS;
 use truemirror_domain::state_topic::size_limit::{RaisedRetention, SuspendedLimit};
 use truemirror_domain::topics::restoration::Rejections;
@@ -77,7 +77,7 @@ pub(super) async fn suspend_retention_ms(
 
         let earlier = context.read_note(&name, NoteKind::LimitRaised).await?;
         let raised = RaisedRetention {
-            size: earlier.as_ref().and_then(Note::raised_limit).cloned(),
+            size: earlier.and_then(|note| note.value::<kinds::LimitRaised>()?.size.clone()),
             time: Some(limit),
         };
         notes.push((name, Note::LimitRaised(raised)));

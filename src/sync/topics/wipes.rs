@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tracing::warn;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{NoteKind, kinds};
 use truemirror_domain::state_topic::unmirrored::{Unmirrored, UnmirroredCause, Wipe};
 use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::topics::unmirrored::{Original, Survivor};
@@ -73,7 +73,7 @@ impl Wipes {
         effects: &mut Effects,
     ) -> Survivor {
         let model = context.states.model();
-        let first_seen = model.note_values(NoteKind::FirstSeen, &context.mirror, Note::first_seen);
+        let first_seen = model.note_values::<kinds::FirstSeen>(&context.mirror);
         if context.coordinates() {
             effects.extend(update_topic_notes(context, copied, &first_seen));
         }

@@ -2,15 +2,26 @@
 
 use std::time::Duration;
 
+use truemirror_domain::access::quotas::QuotaValue;
+use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::beginning::OldEnds;
+use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
 use truemirror_domain::state_topic::early_rescue::{EarlyRescue, Fate};
+use truemirror_domain::state_topic::failover_point::{FailoverPoint, OldCluster};
+use truemirror_domain::state_topic::late_start::{LateStart, Start};
+use truemirror_domain::state_topic::log_offsets::LogOffsets;
+use truemirror_domain::state_topic::permit::{Grantor, RepairPermit};
 use truemirror_domain::state_topic::retention::Retention;
+use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::shard_record::ShardRecord;
+use truemirror_domain::state_topic::size_limit::{RaisedLimit, RaisedRetention, SuspendedLimit};
 use truemirror_domain::state_topic::stop::{
     Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition,
 };
 use truemirror_domain::types::TopicId;
 
+use super::numbers::Numbers;
 use super::*;
 use crate::shard_record;
 
@@ -177,16 +188,25 @@ fn early_rescues() -> [EarlyRescue; 3] {
     })
 }
 
+fn stored(numbers: &Numbers) -> Bytes {
+    encode_fields(&numbers.to_fields()).unwrap()
+}
+
 #[test]
 fn the_numbers_stored_for_each_kind_of_state_record_are_stable() {
     for (note, _, numbers) in examples() {
-        assert_eq!(pack(&note), Some(numbers), "{note:?}");
+        assert_eq!(
+            note.encode::<RecordValue>().unwrap(),
+            stored(&numbers),
+            "{note:?}"
+        );
     }
 }
 
 #[test]
 fn a_repair_approval_stored_by_an_older_version_approves_removing_no_records() {
-    let loaded = unpack(NoteKind::RepairAllowed, Numbers::new());
+    let loaded =
+        Note::decode::<RecordValue>(NoteKind::RepairAllowed, &stored(&Numbers::new())).unwrap();
 
     assert_eq!(loaded, Some(Note::RepairAllowed(RepairPermit::default())));
 }
@@ -230,7 +250,7 @@ fn all_examples() -> Vec<(Note, u8)> {
 #[test]
 fn the_stored_bytes_of_each_kind_of_note_never_change() {
     let examples = all_examples();
-    for kind in NoteKind::ALL {
+    for &kind in NoteKind::ALL {
         let has_example = examples.iter().any(|(note, _)| note.kind() == kind);
         assert!(has_example, "{kind:?} needs an example");
     }

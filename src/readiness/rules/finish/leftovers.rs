@@ -15,7 +15,6 @@ use truemirror_domain::gate::Destruction;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::finished::Finished;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::retention::RETENTION_MS;
 use truemirror_domain::state_topic::size_limit::SuspendedLimit;
 use truemirror_domain::topics::drill::is_of_drill;
@@ -184,14 +183,12 @@ fn add_rescue_topics(
 
 /// Returns the retention limits of one kind that a switch or failover at either site has raised,
 /// for the topics that stay on this cluster.
-pub(crate) fn finished_limits<L: Clone>(
+pub(crate) fn finished_limits<L>(
     facts: &MirrorFacts<'_>,
     finished: &Finished,
     side: Side,
-    kind: fn(&Note) -> Option<&L>,
+    raised_by: impl Fn(&ReadModel, &Arc<str>) -> BTreeMap<Arc<str>, L>,
 ) -> BTreeMap<Arc<str>, L> {
-    let raised_by =
-        |states: &ReadModel, mirror| states.note_values(NoteKind::LimitRaised, mirror, kind);
     let mut limits = raised_by(facts.states, facts.mirror);
     if let Some((pairing, states)) = facts.pairing.zip(facts.pair_states) {
         limits.extend(raised_by(states, &pairing.names.pair));
@@ -210,7 +207,7 @@ pub(crate) fn finished_limits<L: Clone>(
 fn add_raised_limits(facts: &MirrorFacts<'_>, script: &mut Script, finished: &Finished) {
     for side in Side::BOTH {
         let active = facts.cluster(side);
-        for (topic, limit) in finished_limits(facts, finished, side, Note::raised_limit) {
+        for (topic, limit) in finished_limits(facts, finished, side, ReadModel::raised_limits) {
             let is_changed = facts
                 .config(side, &topic, RETENTION_BYTES)
                 .is_ok_and(|value| value != limit.raised);
@@ -225,7 +222,7 @@ fn add_raised_limits(facts: &MirrorFacts<'_>, script: &mut Script, finished: &Fi
             }
         }
 
-        for (topic, limit) in finished_limits(facts, finished, side, Note::suspended_limit) {
+        for (topic, limit) in finished_limits(facts, finished, side, ReadModel::suspended_limits) {
             let is_changed = facts
                 .config(side, &topic, RETENTION_MS)
                 .is_ok_and(|value| value != SuspendedLimit::UNLIMITED);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures::{StreamExt, stream};
 use tracing::{info, warn};
 use truemirror_domain::gate::Destruction;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::permit::Grantor;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::unmirrored::{
@@ -58,7 +58,10 @@ impl<'c> CheckedCopy<'c> {
         }
 
         let stored = context.read_note(&topic, NoteKind::KeptCopy).await?;
-        let stored = stored.as_ref().and_then(Note::kept_copy).cloned();
+        let stored = stored
+            .as_ref()
+            .and_then(Note::value::<kinds::KeptCopy>)
+            .cloned();
         Ok(Some(Self {
             context,
             topic,
@@ -87,7 +90,9 @@ impl<'c> CheckedCopy<'c> {
             is_paused: self.context.desired(&self.topic) == DesiredState::Paused,
             kept: &self.kept,
             consumers,
-            retention: retention.as_ref().and_then(Note::source_retention),
+            retention: retention
+                .as_ref()
+                .and_then(Note::value::<kinds::SourceRetention>),
         };
 
         match self.note.cause {
@@ -116,7 +121,7 @@ impl<'c> CheckedCopy<'c> {
             .note(&NoteKind::RepairAllowed.of(mirror, &self.topic));
         let permit = note
             .as_ref()
-            .and_then(Note::permit)
+            .and_then(Note::value::<kinds::RepairAllowed>)
             .filter(|permit| permit.grantor == Grantor::Operator);
         let Some(ends) =
             permit.and_then(|permit| permit.log_ends.of_topic(self.note.ids.destination))

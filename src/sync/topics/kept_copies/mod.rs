@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{NoteKind, kinds};
 use truemirror_domain::state_topic::permit::RepairPermit;
 use truemirror_domain::state_topic::unmirrored::{Unmirrored, UnmirroredCause};
 use truemirror_domain::topics::kept_copy::unneeded_since;
@@ -111,7 +111,7 @@ impl KeptCopies {
                 UnmirroredCause::Deleted | UnmirroredCause::Recreated
             ) && !context.has_ended(name)
         });
-        let mut permits = model.note_values(NoteKind::RepairAllowed, &context.mirror, Note::permit);
+        let mut permits = model.note_values::<kinds::RepairAllowed>(&context.mirror);
         permits.retain(|name, _| notes.contains_key(name));
 
         let now = Instant::now();

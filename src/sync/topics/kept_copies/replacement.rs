@@ -10,7 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::sleep;
 use tracing::info;
 use truemirror_domain::gate::{Destruction, Passage};
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::unmirrored::{
     CopyRescue, OldRecords, Outlook, UnmirroredCause,
 };
@@ -37,7 +37,10 @@ pub(super) async fn replace(context: &Context, topic: &Arc<str>) {
         .states
         .model()
         .note(&NoteKind::Unmirrored.of(&context.mirror, topic));
-    let note = note.as_ref().and_then(Note::unmirrored).copied();
+    let note = note
+        .as_ref()
+        .and_then(Note::value::<kinds::Unmirrored>)
+        .copied();
     if let Some(note) = note.filter(|note| note.cause == UnmirroredCause::Recreated)
         && let Ok(Some(mut copy)) = CheckedCopy::load(context, Arc::clone(topic), note).await
         && let Err(error) = save_and_delete(context, &mut copy).await
