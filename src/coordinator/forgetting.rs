@@ -103,16 +103,3 @@ impl Coordinators {
         }
     }
 }
-
-impl super::Handle {
-    /// True if all processes in the group understand the `Ended` mark. False during an upgrade from
-    /// a version that would not remove the state records of a marked topic.
-    #[doc(hidden)]
-    pub fn all_know_notes(&self) -> bool {
-        self.membership
-            .borrow()
-            .members
-            .iter()
-            .all(|member| !["0.1.0", "0.2.0"].contains(&&*member.version))
-    }
-}

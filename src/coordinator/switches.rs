@@ -39,7 +39,7 @@ impl Handle {
         let old = membership
             .members
             .iter()
-            .find(|member| &*member.version == "0.1.0")?;
+            .find(|member| Release::QUIET_STOP.is_newer_than(&member.version))?;
         Some(format!(
             "process {} runs version 0.1.0 and may append after a stop; upgrade or stop it",
             old.sidecar_id

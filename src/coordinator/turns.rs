@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use truemirror_domain::failback::planner::{Act, Plan, plan};
 use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::release::Release;
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 
@@ -85,7 +86,7 @@ impl Handle {
             fingerprint,
             pair,
         } = identity;
-        let may_end = is_confirmed && pair.is_some() && self.all_know_notes();
+        let may_end = is_confirmed && pair.is_some() && self.all_run(Release::NOTES);
 
         self.decide(&mirror, move |draft, mirror| {
             let old = draft.mirror(mirror).map(|old| &old.source_cluster_id);

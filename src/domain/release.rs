@@ -5,6 +5,14 @@
 pub struct Release(u32, u32);
 
 impl Release {
+    /// Appends nothing after a stop, even without an epoch barrier.
+    pub const QUIET_STOP: Self = Self(0, 2);
+    /// Removes the state records of a topic that has the note `Ended`.
+    pub const NOTES: Self = Self(0, 3);
+    /// Does not mistake `finish` for a failover.
+    pub const FINISH: Self = Self(0, 5);
+    /// Removes a read fence in a failover, and does not sync it like any other ACL.
+    pub const READ_FENCE: Self = Self(0, 6);
     /// Knows the step `Restore` of a switch, and switches whose topics are marked by notes.
     pub const SHORT_SWITCH: Self = Self(0, 7);
 

@@ -8,16 +8,8 @@ use std::sync::Arc;
 use super::write_fence::{Applications, ClusterAcls, Identity, denial, is_denial};
 use crate::access::acls::{AclRule, Operation};
 
-/// The truemirror versions that do not know read fences. They would sync the deny ACLs to the
-/// active cluster like any other ACL, and would not remove them in a failover.
-const VERSIONS_WITHOUT_READ_FENCE: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
-
 /// The denied principals of each topic.
 pub type ReadFences = BTreeMap<Arc<str>, Vec<Arc<str>>>;
-
-pub fn knows_read_fence(version: &str) -> bool {
-    !VERSIONS_WITHOUT_READ_FENCE.contains(&version)
-}
 
 pub fn read_denial(topic: &Arc<str>, principal: &Arc<str>) -> AclRule {
     AclRule {

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use truemirror_domain::reasons::Code;
-use truemirror_domain::topics::read_fence::{Exemptions, consumers, knows_read_fence, read_denial};
+use truemirror_domain::release::Release;
+use truemirror_domain::topics::read_fence::{Exemptions, consumers, read_denial};
 use truemirror_domain::topics::write_fence::{ClusterAcls, Identity, NAME_PRINCIPALS};
 
 use super::topics::TopicSurvey;
@@ -71,7 +72,7 @@ fn missing_denials(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Finding {
     for site in [facts.source, facts.destination] {
         let members = site.members.value().into_iter().flatten();
         let mut versions = members.map(|member| &member.identity.version);
-        if let Some(older) = versions.find(|version| !knows_read_fence(version)) {
+        if let Some(older) = versions.find(|version| Release::READ_FENCE.is_newer_than(version)) {
             let cause = format!(
                 "a process at {} runs the older version {older}",
                 site.name()

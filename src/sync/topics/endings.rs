@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::info;
+use truemirror_domain::release::Release;
 use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::{
@@ -84,7 +85,7 @@ impl Endings {
         // A process of an older version would not remove the state records of an ended topic, so no
         // topic ends during a rolling upgrade.
         let mut records = context.states.model().all_topics(&context.mirror);
-        if !context.states.all_know_notes() {
+        if !context.states.all_run(Release::NOTES) {
             records.clear();
         }
         retain_ended(context, &mut records, source, destination);
@@ -113,7 +114,7 @@ impl Endings {
         selection: &Selection,
         effects: &mut Effects,
     ) {
-        if !context.coordinates() || !context.states.all_know_notes() {
+        if !context.coordinates() || !context.states.all_run(Release::NOTES) {
             return;
         }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::release::Release;
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::finished::Finished;
@@ -19,9 +20,6 @@ use crate::facts::mirror::MirrorFacts;
 use crate::finish::FinishScope;
 use crate::rules::words::{for_command, in_words, rest_notice};
 use crate::verdict::{Finding, Severity};
-
-/// The released versions that do not support `finish`, and would mistake it for a failover.
-const OLDER_VERSIONS: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
 const REPEAT: &str =
     "wait a minute, resolve any issues reported by truemirror status, and try again";
@@ -84,7 +82,7 @@ fn older_version(facts: &MirrorFacts<'_>, side: Side) -> Option<Finding> {
         ));
     };
     let mut identities = members.iter().map(|member| &member.identity);
-    let older = identities.find(|identity| OLDER_VERSIONS.contains(&&*identity.version))?;
+    let older = identities.find(|identity| Release::FINISH.is_newer_than(&identity.version))?;
 
     let text = format!(
         "process {} at {} runs the older version {}",

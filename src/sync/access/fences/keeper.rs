@@ -10,10 +10,10 @@ use tracing::{debug, info, warn};
 use truemirror_domain::access::acls::{AclRule, ResourceType};
 use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::names::abridged;
+use truemirror_domain::release::Release;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::fence::{Duties, Duty, FenceChanges, FenceKind};
-use truemirror_domain::topics::read_fence::knows_read_fence;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::topics::write_fence::KEEP_FENCE;
 use truemirror_kafka::membership::described::describe_members;
@@ -219,7 +219,8 @@ impl<'k> Keeper<'k> {
             }
 
             let mut versions = members.iter().map(|member| &member.identity.version);
-            if let Some(older) = versions.find(|version| !knows_read_fence(version)) {
+            if let Some(older) = versions.find(|version| Release::READ_FENCE.is_newer_than(version))
+            {
                 return Err(AclError::failed(format!(
                     "a process at {site} runs the older version {older}; upgrade it"
                 )));
