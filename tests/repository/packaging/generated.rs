@@ -61,15 +61,13 @@ const fn work_in_words(when: When) -> &'static str {
         When::Markers => "control records, since Kafka 3.8",
         When::OldMarkers => "control records, before Kafka 3.8",
         When::SourceGroupConfigs => {
-            "[group configs](groups-configs-acls.md#group-configs), with Kafka 4 on the source"
+            "[group configs](groups.md#group-configs), with Kafka 4 on the source"
         }
         When::GroupConfigs => "group configs, with Kafka 4 on both",
-        When::Acls => {
-            "synced [ACLs](groups-configs-acls.md#acls), `read_only = \"acl\"`, `fence_standby`"
-        }
-        When::Quotas => "[quotas](groups-configs-acls.md#client-quotas)",
+        When::Acls => "synced [ACLs](acls.md), `read_only = \"acl\"`, `fence_standby`",
+        When::Quotas => "[quotas](quotas.md)",
         When::CarriedCommits => {
-            "[groups](groups-configs-acls.md#groups-that-move-between-two-active-clusters), with a `prefix`"
+            "[groups](groups.md#groups-that-move-between-two-active-clusters), with a `prefix`"
         }
         When::Pair => "a pair",
         When::SharedAddress => "[`shared_address`](../guide/one-address.md)",
