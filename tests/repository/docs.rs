@@ -15,7 +15,7 @@ use truemirror_domain::reasons::Code;
 /// A reader who is in a hurry reads no more.
 const LONGEST_README: usize = 7_500;
 /// An operator reads the guide and the runbook in about an hour.
-const MAX_WORDS: usize = 15_350;
+const MAX_WORDS: usize = 14_858;
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
