@@ -1,9 +1,8 @@
 //! Keeps mirrors that write to the same destination cluster from undoing each other's changes.
 //!
 //! Topic names can get a different prefix for each mirror, but ACLs, quotas and group configs
-//! cannot, so several mirrors can need the same one. Each mirror stores the list of those it needs
-//! in the internal state topic: its *claims*. These functions adjust one mirror's changes to the
-//! claims of the others.
+//! cannot, so several mirrors can need the same one. Each mirror stores a reference to each one
+//! that it needs. These functions adjust one mirror's changes to the references of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,6 @@
 //! Records keep their source offsets, so the destination must get past the offsets that have no
-//! record. This file chooses how, and estimates the time and disk space. Such a range is a *prefix*
-//! (below the source's log start offset, in a new copy), a *gap* (records that expired before they
-//! were mirrored) or *holes* (between records). It is either filled with placeholder records
-//! (*fillers*), or skipped in a *takeover*, in which truemirror briefly leads the partition.
+//! record: the lead-in, gaps and holes. Such a range is either filled, or skipped in a takeover.
+//! This file chooses how, and estimates the time and disk space.
 //!
 //! | range | [`Method::Takeover`] | [`Method::Append`] | [`Method::ControlRecords`] |
 //! |---|---|---|---|

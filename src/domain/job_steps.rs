@@ -2,8 +2,8 @@
 //! destination. The sync jobs apply them and `truemirror plan` prints them, so the two always
 //! agree.
 //!
-//! Several mirrors can write to one destination. *Claims* are the ACLs, quotas and configs that the
-//! other mirrors need.
+//! Several mirrors can write to one destination, so each step respects the references of the
+//! others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct AclFacts<'f> {
     /// The ACLs that were mirrored from the destination to the source. They are not mirrored back.
     pub returning: BTreeSet<AclRule>,
     pub claims: &'f AclClaims,
-    /// Set if the mirror is part of a pair, that is, another mirror runs in the opposite direction.
+    /// Set if the mirror is part of a pair.
     pub paired: Option<PairedAcls>,
     /// Which topics applications use on each cluster, based on this mirror's state records alone.
     /// It is not used for a pair, which takes this from the plan for both directions.
@@ -34,8 +34,8 @@ pub struct AclFacts<'f> {
 }
 
 /// Returns the ACLs to create and remove on the destination. The result may still include write
-/// fences (truemirror's ACLs that deny writes) and ACLs that other mirrors claim. The sync job
-/// filters those out itself, because it must read their state records again right before it acts.
+/// fences and ACLs that other mirrors claim. The sync job filters those out itself, because it must
+/// read their state records again right before it acts.
 pub fn acl_step(facts: AclFacts<'_>) -> AclChanges {
     let scope = facts.scope;
     let wanted = scope.wanted();

@@ -2,8 +2,7 @@
 //! use, or have used, the same topic name on the destination. The daemon and every command ask
 //! [`TopicClaims::standing`].
 //!
-//! A mirror has *stopped* a topic if a switch or failover has made it writable, so clients may be
-//! using it.
+//! Clients may be using a topic that a mirror has stopped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

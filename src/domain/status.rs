@@ -151,7 +151,7 @@ pub struct MirrorStatus {
     pub elsewhere: Vec<RecordedPartition>,
 }
 
-/// The state of a *pair*: a mirror and the mirror in the opposite direction.
+/// The state of a pair.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PairStatus {
     /// The mirror in the other direction.

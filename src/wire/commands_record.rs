@@ -40,7 +40,7 @@ mod fields {
     wire_struct! {
         /// Value of type 40.
         pub struct CommandsFields {
-            /// The number of the period of mirroring in one direction that this record belongs to.
+            /// The number of the turn that this record belongs to.
             turn: i32 [0..],
             topic_id: TopicId [0..],
             /// The time of the command that made this site's cluster active; -1 while it is the

@@ -1,7 +1,6 @@
-//! The stored format of two state topic records about topic configs: the retention settings of a
-//! source topic, and the configs that still differ from the source's after a failover or switch.
-//! The domain types call such records *notes*. This file only converts between those types and
-//! their fields.
+//! The stored format of two notes about topic configs: the retention settings of a source topic,
+//! and the configs that still differ from the source's after a failover or switch. This file only
+//! converts between the domain types and their fields.
 
 use std::sync::Arc;
 

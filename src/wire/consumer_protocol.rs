@@ -1,7 +1,7 @@
 //! Encodes and decodes the data that truemirror processes (sidecars) exchange as members of one
 //! Kafka group, through which they share the partitions. `domain::assign` computes the assignment.
 //!
-//! The group's protocol *type* is Kafka's "consumer", with our own assignor, [`PROTOCOL`].
+//! The group's protocol type is Kafka's "consumer", with our own assignor, [`PROTOCOL`].
 //! `kafka-consumer-groups --describe` rejects groups of any other type, and for this type it shows
 //! the partitions of each process. So the envelopes are those of consumers, following Kafka 4.4's
 //! `ConsumerProtocolSubscription.json` and `ConsumerProtocolAssignment.json`: an int16 version,

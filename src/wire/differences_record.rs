@@ -1,7 +1,6 @@
-//! The stored format of the state topic record (a *note*) that lists the known differences between
-//! a mirror's two clusters, such as a lagging log or a missing consumer offset. Readiness checks
-//! fall back on it when a cluster is unreachable. This file only converts between the domain type
-//! and its fields.
+//! The stored format of the note that lists the known differences between a mirror's two clusters,
+//! such as a lagging log or a missing consumer offset. Readiness checks fall back on it when a
+//! cluster is unreachable. This file only converts between the domain type and its fields.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Builds batches of empty records. If a source log starts above offset 0, the destination must
-//! reach the same offset first, so these batches use up the earlier offsets (the *prefix*) and are
-//! then deleted. They must never be written where a consumer may read them.
+//! reach the same offset first, so these batches use up the lead-in, and are then deleted. They
+//! must never be written where a consumer may read them.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
-//! Builds batches that keep offsets identical when a compacted source log has holes (offsets
-//! without a record). Each missing offset is taken by a *filler*: a record without a key, which the
-//! destination's log cleaner later removes. Fillers and real records can share a batch. Such a
-//! batch may be written only after truemirror has stored, in its state topic, that the log may
-//! contain fillers.
+//! Builds the batches that fill the holes of a compacted source log. Each filler is a record
+//! without a key, which the destination's log cleaner later removes. Fillers and real records can
+//! share a batch. Such a batch may be written only after truemirror has stored, in its state topic,
+//! that the log may contain fillers.
 
 use std::io::Write;
 use std::ops::Range;

@@ -1,7 +1,6 @@
 //! The stored format of a partition's history, as it appears in state topic records and in
-//! WriteMirrorStates. The history describes the last *turn*, a period of mirroring in one
-//! direction: which offsets the mirror wrote, and up to where both logs were identical. Failback
-//! uses it to resume in the opposite direction.
+//! WriteMirrorStates. The history describes the last turn: which offsets the mirror wrote, and up
+//! to where both logs were identical. Failback uses it to resume in the opposite direction.
 
 use truemirror_domain::failback::history::History;
 use truemirror_domain::types::{LeaderEpoch, TopicId};

@@ -1,8 +1,7 @@
 //! Encodes and decodes the connectivity reports that truemirror processes exchange in their Kafka
-//! group. Each process reports the brokers and peers that it cannot reach (its broken *paths*), and
-//! the *duties* that it has withdrawn from: running a mirror, or managing partitions of the state
-//! topic. That work can then go to a better-connected process. The reports follow the user data of
-//! a subscription or assignment, where older versions ignore them.
+//! group. Each process reports its broken paths, and the duties that it has withdrawn from (see
+//! `domain::assign::paths`). That work can then go to a better-connected process. The reports
+//! follow the user data of a subscription or assignment, where older versions ignore them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,10 +3,9 @@
 //!
 //! The state records, requests and types of released versions have only a string for it. So the
 //! text begins with the reason's code, as in `[gap] the source removed ...`, and processes of older
-//! versions pass it on unchanged. During a *repair*, in which truemirror truncates or recreates a
-//! diverged destination topic, the code of the repair is followed by the code of its cause:
-//! `[truncating] [destination-ahead] ...`. Version 0.2.0 and earlier wrote no code, so it is
-//! inferred from their wording.
+//! versions pass it on unchanged. During a repair, the code of the repair is followed by the code
+//! of its cause: `[truncating] [destination-ahead] ...`. Version 0.2.0 and earlier wrote no code,
+//! so it is inferred from their wording.
 
 use truemirror_domain::reasons::{BlockedRepair, Code, Label, Reason, ReasonCodec};
 use truemirror_domain::state_topic::state::PartitionState;

@@ -1,7 +1,5 @@
-//! The stored format of the state topic record (a *note*) about an early rescue. When a standby has
-//! records that the active cluster lacks, truemirror saves them to a rescue topic while their
-//! removal is still waiting for approval. The note says which offsets were saved, and whether they
-//! have since been removed or kept.
+//! The stored format of the note about an early rescue. It says which offsets were saved, and
+//! whether they have since been removed or kept.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The stored format of the state topic record (a *note*) with a mirror's topic selection: the
-//! include and exclude patterns from its configuration.
+//! The stored format of the note with a mirror's topic selection: the include and exclude patterns
+//! from its configuration.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
-//! Encodes and decodes any record of the state topic, in which truemirror stores its mirroring
-//! state (a *shard* is one partition of that topic). It dispatches by record type to `state_record`
-//! for the original types, `commands_record` for the last switch and failover commands of two
-//! sites, and `note_record` for *notes*, small facts that older versions ignore.
+//! Encodes and decodes any record of the state topic. It dispatches by record type to
+//! `state_record` for the original types, `commands_record` for the command records of a pair, and
+//! `note_record` for notes.
 
 use bytes::Bytes;
 use truemirror_domain::state_topic::shard_record::ShardRecord;

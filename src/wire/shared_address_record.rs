@@ -1,6 +1,6 @@
-//! The stored format of two state topic records (*notes*) that help running clients follow a switch
-//! or failover without a restart: the principals that are denied Read on the standby, and the
-//! reason why a topic's leader epochs could not be raised.
+//! The stored format of two notes that help running clients follow a switch or failover without a
+//! restart: the principals that are denied Read on the standby, and the reason why a topic's leader
+//! epochs could not be raised.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
-//! The format of the record (a *note*) about a stop, that is, a failover of one topic. It is stored
-//! in the state topic and sent in DescribeStops responses. For each partition, it says where the
-//! mirrored log ends, why mirroring ended there, and how many records were left on the source.
-//! *Decided* records are those below the last stable offset.
+//! The format of the note about the stop of one topic. It is stored in the state topic and sent in
+//! DescribeStops responses. For each partition, it says where the mirrored log ends, why mirroring
+//! ended there, and how many records were left on the source.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! The format of a switch, the planned move of topics to the standby cluster: its options, its
-//! progress, and the response to a request for one. These fields are stored in the state topic and
-//! sent in mirror requests. `failover::switch` runs the steps.
+//! The format of a switch: its options, its progress, and the response to a request for one. These
+//! fields are stored in the state topic and sent in mirror requests. `failover::switch` runs the
+//! steps.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,7 @@
 //! Translates topic names on connections to a source cluster. A mirror can add a prefix to its
-//! destination topics, such as `east.orders` for `orders`. The code uses the prefixed name (the
-//! *copy*) throughout, so requests to the source need the *original* name, and responses need the
-//! prefix again. For every request type, this file either translates the names or says why none
-//! need it.
+//! destination topics, such as `east.orders` for `orders`. The code uses the copy's prefixed name
+//! throughout, so requests to the source need the original's name, and responses need the prefix
+//! again. For every request type, this file either translates the names or says why none need it.
 
 use std::sync::Arc;
 

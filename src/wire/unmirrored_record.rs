@@ -1,8 +1,5 @@
-//! The stored format of the state topic records (*notes*) about topics that are no longer mirrored,
-//! because they were deleted or recreated on the source, are no longer selected by the
-//! configuration, or were ended with `truemirror finish`. They say why mirroring ended, what the
-//! copy on the destination contains, and its *outlook*: whether it expires, is replaced, or is kept
-//! for a given reason.
+//! The stored format of the notes about unmirrored topics. They say why mirroring ended, what the
+//! kept copy contains, and its outlook.
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
-//! The format of the *source watch*, in state topic records and in messages. After a failover,
-//! truemirror keeps watching the old source topic for producers that still write to it. These
-//! fields hold the number of late records in each partition, and the producers that wrote them.
+//! The format of the source watch, in state records and in messages. These fields hold the number
+//! of late records in each partition, and the producers that wrote them.
 
 use std::sync::Arc;
 

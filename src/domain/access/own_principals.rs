@@ -1,6 +1,5 @@
 //! Identifies truemirror's own principals in a cluster's ACLs, so that callers can treat them
-//! differently from those of applications. They are recognized by their access to truemirror's
-//! internal state topic.
+//! differently from those of applications. They are recognized by their access to the state topic.
 
 use std::collections::BTreeSet;
 

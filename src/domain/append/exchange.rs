@@ -1,10 +1,6 @@
 //! The inputs and outputs of `AppendMachine`, the state machine that appends batches to one
 //! destination partition at their source offsets. Its driver performs the I/O that each `Effect`
 //! asks for, and reports the result. These types hold no logic.
-//!
-//! A *filler* is a control batch that occupies an offset with no record at the source. A *fence* is
-//! a filler with a bumped producer epoch. To *resume* is to read from the leader where the log
-//! ends.
 
 use std::time::Duration;
 

@@ -1,13 +1,11 @@
-//! The part of `AppendMachine` that fills a hole, a range of offsets with no records at the source.
-//! It writes control batches (*fillers*) to the destination, so that later records keep their
-//! offsets. The machine first waits a quiet period, in which abandoned requests may still arrive.
-//! It then writes one filler with a bumped producer epoch (the *fence*), and then the remaining
-//! fillers. The machine does no I/O: it returns each `Effect` to its caller, the driver.
+//! The part of `AppendMachine` that fills a hole with control batches, so that later records keep
+//! their offsets. The machine first waits a quiet period, in which abandoned requests may still
+//! arrive. It then writes an epoch barrier as the first filler, and then the remaining fillers.
 //!
 //! Control batches have no sequence number, so the broker cannot reject a late or duplicate one.
-//! That is why only the process that is assigned a partition writes fillers, no other request for
-//! the partition is in flight meanwhile, and the result is read back from the log. After any
-//! unexpected result the machine *resumes*: it rereads the log end and compares both logs.
+//! That is why only the owner of a partition writes fillers, no other request for the partition is
+//! in flight meanwhile, and the result is read back from the log. After any unexpected result the
+//! machine resumes.
 //!
 //! With acks=1 a leader can lose acknowledged records, and fillers would take their offsets. So
 //! fillers wait until the log before them is replicated. Either the response to a batch with
@@ -29,8 +27,8 @@ const FILLERS_PER_REQUEST: i64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FillStep {
-    /// Checks that the log ends at the cursor (the next offset to write), once before and once
-    /// after the quiet period. The second check also waits for the followers.
+    /// Checks that the log ends at the cursor, once before and once after the quiet period. The
+    /// second check also waits for the followers.
     Checking { after_quiet_period: bool },
     /// Waits out the quiet period, during which late requests may arrive.
     QuietPeriod,

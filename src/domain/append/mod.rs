@@ -1,13 +1,12 @@
 //! The state machine that appends batches to one destination partition at exactly their source
 //! offsets. Kafka has no conditional append, so the machine builds one from the idempotent
-//! producer's sequence numbers: *append these bytes only if the log ends where I think it does*. It
+//! producer's sequence numbers: "append these bytes only if the log ends where I think it does". It
 //! does no I/O, reads no clock and holds no record data.
 //!
 //! The caller (the *driver*) calls a method for each event and carries out the returned [`Effect`].
-//! After any unexpected outcome the machine *resumes*: it rereads the producer state and the log
-//! end from the leader, one effect at a time. Once it is ready, the driver offers batches, and the
-//! effects only report progress. Offsets with no record at the source (*holes*) are filled with
-//! control batches (*fillers*).
+//! After any unexpected outcome the machine resumes: it rereads the producer state and the log end,
+//! one effect at a time, and has both logs compared. Once it is ready, the driver offers batches,
+//! and the effects only report progress. The machine's fillers are control batches.
 //!
 //! ```text
 //!            start / resume                            admits + append

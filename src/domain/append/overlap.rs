@@ -1,7 +1,7 @@
-//! The part of `AppendMachine` that speeds up partitions with many small holes (offsets without
-//! records, such as transaction markers). Normally the control batches that fill a hole at the
-//! destination (*fillers*) wait for replication. In an *overlap*, the next request is sent as soon
-//! as the previous one is in the leader's log. The caller decides whether a partition needs this.
+//! The part of `AppendMachine` that speeds up partitions with many small holes, such as those of
+//! transaction markers. Normally fillers wait for replication. In an overlap, the next request is
+//! sent as soon as the previous one is in the leader's log. The driver decides whether a partition
+//! needs this.
 //!
 //! A request that does not wait for the followers lands at the wrong offset in exactly one case:
 //! while it is in flight, its leader is deposed, truncates its log, and is re-elected
@@ -12,8 +12,7 @@
 //!   response, and fillers by the log end under that epoch.
 //! - Holes are narrow and close together, and few offsets are unreplicated.
 //!
-//! The overlap ends with a check that the log is replicated and ends at the cursor, the next offset
-//! that the machine would write.
+//! The overlap ends with a check that the log is replicated and ends at the cursor.
 
 use std::ops::Range;
 

@@ -1,6 +1,5 @@
-//! Error handling for `AppendMachine`, the state machine that appends batches to a destination
-//! partition. After an error it either backs off and *resumes*, which rereads the log end from the
-//! leader, or fails the partition.
+//! Error handling for `AppendMachine`. After an error it either backs off and resumes, or fails the
+//! partition.
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
-//! Finds the offsets at the end of a mirrored log that may hold a misplaced request. That can
-//! happen to an *overlapped* request, one sent without waiting for replication, if its leader is
-//! deposed and re-elected meanwhile. Only the last batches of the destination are needed, so a new
-//! process can do this without stored state or the source.
+//! Finds the unconfirmed offsets of a copy. An overlapped request can be misplaced if its leader is
+//! deposed and re-elected while it is in flight. Only the last batches of the destination are
+//! needed, so a new process can do this without stored state or the source.
 //!
 //! An overlapped request can only be misplaced as the first append after two elections, and its
 //! writer sends nothing more until it has compared the logs. So it is the last request in the log,
@@ -14,8 +13,7 @@ use crate::types::LeaderEpoch;
 /// The maximum number of unreplicated offsets while requests are overlapped.
 pub const MAX_OFFSETS: i64 = 1_000;
 
-/// The widest hole (range of offsets without records) that an overlapped request may fill with
-/// control batches.
+/// The widest hole that an overlapped request may fill with control batches.
 pub(super) const MAX_FILLERS: i64 = 32;
 
 /// The maximum number of batches after a hole that may be overlapped before the next hole.

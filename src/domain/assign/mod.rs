@@ -2,16 +2,16 @@
 //! function, so every member computes the same assignment. `kafka::membership` handles the group
 //! protocol.
 //!
-//! Mirrored partitions and partitions of the internal state topic are balanced separately. A
-//! partition goes to a member on the same host as its leader. Several members on one host share
-//! those partitions evenly. Partitions without such a member go to the members with the fewest
-//! partitions, so that totals differ by at most one. Within these rules, the assignment is sticky.
+//! Mirrored partitions and partitions of the state topic are balanced separately. A partition goes
+//! to a member on the same host as its leader. Several members on one host share those partitions
+//! evenly. Partitions without such a member go to the members with the fewest partitions, so that
+//! totals differ by at most one. Within these rules, the assignment is sticky.
 //!
-//! Moves are cooperative (KIP-429): a partition that moves has no owner while a member still
-//! *claims* it, that is, lists it as owned when it joins. First its old owner learns of the move,
-//! releases the partition and joins again without it. Then the same rules assign it to the new
-//! owner. The second computation has the same result as the first, because the choice of partitions
-//! that a member keeps depends only on the partition itself.
+//! Moves are cooperative (KIP-429): a partition that moves has no owner while a member still lists
+//! it among its owned partitions when it joins. First its old owner learns of the move, releases
+//! the partition and joins again without it. Then the same rules assign it to the new owner. The
+//! second computation has the same result as the first, because the choice of partitions that a
+//! member keeps depends only on the partition itself.
 
 pub mod offers;
 pub mod paths;

@@ -3,10 +3,9 @@
 //! restricts which members may own each partition, and `domain::assign` balances within those
 //! limits.
 //!
-//! Each mirror stores its state in one partition of the internal state topic, and the member that
-//! owns that partition *coordinates* the mirror. This state partition and the mirrored partitions
-//! go only to members that are configured with the mirror. The group leader may not be one of them,
-//! so the first of these members sends the mirror's topics when it joins.
+//! Each mirror stores its state in one partition of the state topic. That partition and the
+//! mirrored partitions go only to members that are configured with the mirror. The group leader may
+//! not be one of them, so the first of these members sends the mirror's topics when it joins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

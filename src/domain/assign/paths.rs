@@ -1,7 +1,7 @@
 //! Moves work away from a truemirror process that has worse network connectivity than the other
 //! members of its Kafka group. A *path* is its connection to a broker or to another member's
-//! listener port. A *duty* is either running a mirror, or *coordinating*: owning and writing
-//! partitions of the internal state topic. The caller probes the paths.
+//! listener port. A *duty* is either running a mirror, or being a coordinator. The caller probes
+//! the paths.
 //!
 //! Each member reports its broken paths in the `Offer` with which it joins the group. It withdraws
 //! from a duty only if another member has had better paths for a while. So no work moves if a

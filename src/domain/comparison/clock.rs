@@ -1,8 +1,7 @@
 //! Separates temporary differences between the source and the destination from persistent ones.
 //!
-//! The process that coordinates a mirror compares the clusters periodically. A difference that
-//! outlasts its grace period is saved in a *note*, a record in the state topic that other processes
-//! read. The caller supplies the time.
+//! A mirror's coordinator compares the clusters periodically. A difference that outlasts its grace
+//! period is saved in a note, which other processes read. The caller supplies the time.
 //!
 //! Under load, a mirrored offset always lags its source. Its grace period therefore restarts
 //! whenever it reaches its *target*, the value that the source had when the period began.
@@ -48,7 +47,7 @@ struct Watched {
     was_late: bool,
 }
 
-/// Tracks how long each difference has existed, in the process that coordinates the mirror.
+/// Tracks how long each difference has existed, in the mirror's coordinator.
 #[derive(Debug, Default)]
 pub struct DifferenceClock {
     /// By subject and partition; `None` before the first comparison.

@@ -1,8 +1,8 @@
 //! The result of comparing a mirror's source and destination once: their differences in logs,
 //! consumer offsets, configs and ACLs, and which of them to report to the operator.
 //!
-//! Most differences are only mirroring lag. One is reported if it has a known cause, or if it is
-//! *noted*: saved in the state topic because it has persisted.
+//! Most differences are only mirroring lag. One is reported if it has a known cause, or if it has
+//! persisted long enough to be saved in a note.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -107,8 +107,8 @@ impl ClusterDifference {
     }
 }
 
-/// What a mirror's periodic sync jobs have read recently. Only the process that coordinates the
-/// mirror runs these jobs and has this data.
+/// What a mirror's periodic sync jobs have read recently. Only the mirror's coordinator runs these
+/// jobs and has this data.
 #[derive(Clone, Debug, Default)]
 pub struct JobReads {
     /// Configs, ACLs and the failures of the jobs.

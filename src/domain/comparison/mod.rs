@@ -3,9 +3,8 @@
 //! a report on whether a switch or failover is safe.
 //!
 //! Under load the clusters always differ. `clock` separates temporary differences from persistent
-//! ones, which the process that coordinates the mirror saves in the state topic. Each readiness
-//! check compares the clusters again, and uses the saved data only to tell how long a difference
-//! has lasted.
+//! ones, which the mirror's coordinator saves in the state topic. Each readiness check compares the
+//! clusters again, and uses the saved data only to tell how long a difference has lasted.
 
 pub mod clock;
 mod difference;

@@ -1,5 +1,5 @@
-//! Compares one partition on the source (the *original*) and on the destination (the *copy*): its
-//! leaders, in-sync replicas, and start and end offsets. It does not compare records.
+//! Compares a partition's original and its copy: their leaders, in-sync replicas, and start and end
+//! offsets. It does not compare records.
 
 use super::difference::{ClusterDifference, Progress};
 use crate::seen::{Seen, Unread};
@@ -30,8 +30,7 @@ pub struct CopyLog {
     pub end: i64,
     /// The offset at which `mirror.topics.start` began the copy, or 0.
     pub configured_start: i64,
-    /// The process that mirrors the partition has not caught up since it was assigned the
-    /// partition.
+    /// The owner has not caught up since it was assigned the partition.
     pub has_backlog: bool,
     /// The copy may extend to this offset even if the source ends earlier, because a switch or
     /// failover appended a control record.

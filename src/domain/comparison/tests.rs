@@ -197,8 +197,8 @@ fn a_group_differs_if_it_would_resume_at_a_different_record() {
     }
 }
 
-/// Stands for the process that coordinates a mirror. It compares the clusters once a minute, and
-/// keeps in `noted` the differences that it would save in the state topic.
+/// Stands for a mirror's coordinator. It compares the clusters once a minute, and keeps in `noted`
+/// the differences that it would save in the state topic.
 #[derive(Default)]
 struct Watch {
     clock: DifferenceClock,

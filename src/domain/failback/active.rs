@@ -1,7 +1,6 @@
 //! Computes one site's answer to the question "which cluster should clients use?", which
-//! `truemirror follow` uses to repoint a shared address. A site is one of two clusters that mirror
-//! to each other, with its truemirror processes. This site's cluster is the `Destination`. The
-//! answer is derived from the direction that `planner` has chosen, and nothing but the clients'
+//! `truemirror follow` uses to repoint a shared address. This site's cluster is the `Destination`.
+//! The answer is derived from the direction that `planner` has chosen, and nothing but the clients'
 //! address may depend on it.
 //!
 //! The two sites share no lock, so an isolated site cannot know that its answer is outdated. Each

@@ -1,12 +1,6 @@
-//! Works out which of two clusters that mirror to each other (a *pair*) is active for a topic. It
-//! reads the state records that each cluster's site keeps in its state topic, and builds the state
-//! record for a new command. It ignores the content of logs, and leaves the next action to
-//! `planner`. "This site" is the destination, and "the other site" the source.
-//!
-//! A *command* is a switch or failover that makes a site's cluster active. Each site's *command
-//! record* has its own last command, and the last command of the other site that it has read and
-//! accepted. A *turn* is a numbered period in which one of the two mirrors replicates the topic. It
-//! ends with a *stop*, which makes the copy writable.
+//! Works out which cluster of a pair is active for a topic. It reads the state records of both
+//! sites, and builds the state record for a new command. It ignores the content of logs, and leaves
+//! the next action to `planner`. "This site" is the destination, and "the other site" the source.
 //!
 //! One command is later than another only if its site had accepted the other. If neither site had,
 //! there is a conflict. A site may still run truemirror 0.3.0, which stores no commands. Its stops

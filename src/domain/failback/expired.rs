@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use super::history::History;
 
-/// Returns the offsets of a partition that neither cluster has any more. `last_turn` describes the
-/// period of mirroring that the failover ended. `log_start` is the former active cluster's log
-/// start offset, read before mirroring back to that cluster has advanced it.
+/// Returns the offsets of a partition that neither cluster has any more. `last_turn` is the turn
+/// that the failover ended. `log_start` is the former active cluster's log start offset, read
+/// before mirroring back to that cluster has advanced it.
 pub fn expired_offsets(last_turn: Option<History>, log_start: i64) -> Option<Range<i64>> {
     // Without a `last_turn`, the partition was added just before the failover, and none of it was
     // mirrored.

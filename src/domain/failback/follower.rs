@@ -1,9 +1,9 @@
 //! The decision logic of `truemirror follow`, which keeps a shared address, such as a DNS name,
 //! pointed at the active one of two clusters that mirror to each other.
 //!
-//! The caller polls the truemirror processes of both clusters (the *sites*). Each answer names a
-//! cluster and has a *generation*, which grows with every switch or failover. The follower keeps
-//! the answer with the highest generation, so an outdated site cannot move clients back.
+//! The caller polls the processes of both sites. Each answer names a cluster and has a generation
+//! (see `active`). The follower keeps the answer with the highest generation, so an outdated site
+//! cannot move clients back.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,10 @@
 //! Tracks who wrote which offsets of a partition, and how far it was mirrored. A failback uses this
 //! history to find the records that both clusters have in common.
 //!
-//! A *turn* is one period of mirroring a partition in one direction. It begins with a comparison of
-//! both logs, and ends with a *stop*: the switch or failover that makes the copy writable. The
-//! partition's *owner*, the process that mirrors it, stores the turn as a `History` in the
-//! destination's state topic. The newest turn on either cluster shows which records both logs have.
-//! The offsets of a `History` divide the destination's log like this:
+//! A turn begins with a comparison of both logs, and ends with a stop. The partition's owner stores
+//! the turn as a `History` in the destination's state topic. The newest turn on either cluster
+//! shows which records both logs have. The offsets of a `History` divide the destination's log like
+//! this:
 //!
 //! ```text
 //!  log start      written_from            copied_end        log_end

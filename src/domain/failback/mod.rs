@@ -1,7 +1,6 @@
-//! The decisions behind failback, that is, mirroring back to a cluster that has an older copy of a
-//! topic: which of the two clusters is active, who wrote which offsets, and how a topic that
-//! differs from its source is repaired under the `on_divergence` setting. Nothing here changes a
-//! cluster.
+//! The decisions behind failback: which of the two clusters is active, who wrote which offsets, and
+//! how a topic that differs from its source is repaired under the `on_divergence` setting. Nothing
+//! here changes a cluster.
 
 pub mod active;
 pub mod direction;

@@ -1,6 +1,6 @@
-//! The messages that describe a pair (two mirrors in opposite directions) to the operator: which
-//! cluster is active, why a topic is not being mirrored, and what to do about it. `planner` makes
-//! the decisions; this file only puts them into words.
+//! The messages that describe a pair to the operator: which cluster is active, why a topic is not
+//! being mirrored, and what to do about it. `planner` makes the decisions; this file only puts them
+//! into words.
 
 use std::sync::Arc;
 

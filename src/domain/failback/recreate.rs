@@ -2,10 +2,9 @@
 //! on `on_divergence`, the topic is either deleted and mirrored again from the beginning, or
 //! truncated to the records that the source has. This file only picks the next step.
 //!
-//! An *owner* is a process that mirrors some of the topic's partitions. The *coordinator* is the
-//! truemirror process that runs the repair, and its *mark* is a flag in the topic's state record.
-//! They communicate through state records in truemirror's state topic. FAILED and LOG_TRUNCATION
-//! (compare both logs, then start mirroring) are partition states, and X and Y are topic IDs.
+//! The coordinator runs the repair, and its *mark* is a flag in the topic's state record. It
+//! communicates with the owners through state records. FAILED and LOG_TRUNCATION (compare both
+//! logs, then start mirroring) are partition states, and X and Y are topic IDs.
 //!
 //! ```text
 //! an owner     writes FAILED: topic X differs at offset n

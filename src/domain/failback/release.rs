@@ -1,10 +1,10 @@
 //! Detects a *release*: an operator has made a mirrored topic writable without truemirror, using
 //! the runbook's last-resort procedure.
 //!
-//! That procedure removes all the config overrides that truemirror sets on a mirrored topic. If two
-//! clusters mirror to each other, truemirror therefore sets three overrides explicitly, even if the
-//! broker default has the same value. These are the *signs*: an administrator who changes a single
-//! config does not remove all three.
+//! That procedure removes all the config overrides that truemirror sets on a mirrored topic. In a
+//! pair, truemirror therefore sets three overrides explicitly, even if the broker default has the
+//! same value. These are the *signs*: an administrator who changes a single config does not remove
+//! all three.
 
 use std::sync::Arc;
 

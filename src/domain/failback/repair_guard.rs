@@ -1,6 +1,6 @@
-//! Guards against an automatic repair that would destroy data. A repair removes the records that
-//! only the destination has. truemirror may do that without an operator only on a stale standby,
-//! and only once: not on a topic that clients still write to, or that is the original.
+//! Guards against an automatic repair that would destroy data. Without an operator, truemirror may
+//! repair only a stale standby, and only once: not a topic that clients still write to, or that is
+//! the original.
 
 use crate::side::BySide;
 

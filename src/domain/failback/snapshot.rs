@@ -1,11 +1,9 @@
-//! The input of `planner`, which decides which cluster of a pair (two mirrors in opposite
-//! directions) is active. It has the raw facts about both clusters at one moment, from their topic
-//! metadata and from the state topic that truemirror keeps on each.
+//! The input of `planner`, which decides which cluster of a pair is active. It has the raw facts
+//! about both clusters at one moment, from their topic metadata and from the state topic that
+//! truemirror keeps on each.
 //!
 //! A snapshot is taken from the viewpoint of one mirror. The destination's state topic has this
-//! mirror's state records, and the source's has those of the reverse mirror. A *command* is a
-//! switch or failover. It *stops* a topic, which ends mirroring and makes the copy writable. A
-//! *turn* is a period in which one mirror replicates a topic.
+//! mirror's state records, and the source's has those of the reverse mirror.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
-//! Handles topics and partitions that were added on the source shortly before a *stop*, the step of
-//! a switch or failover that ends mirroring and makes the copies writable. It decides whether the
-//! stop waits until they are mirrored too, and for how long.
+//! Handles topics and partitions that were added on the source shortly before a stop. It decides
+//! whether the stop waits until they are mirrored too, and for how long.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

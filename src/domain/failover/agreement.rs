@@ -2,8 +2,7 @@
 //! loss of a failover can be bounded. Equal end offsets are no proof: a source can lose its tail,
 //! and clients can write to either log. The caller reads the logs.
 //!
-//! A *turn* is an uninterrupted period of mirroring in one direction, which a switch or failover
-//! ends. The process that mirrors a partition stores each turn as a `History` in the state topic.
+//! The owner of a partition stores each turn as a `History` in the state topic.
 
 use crate::side::BySide;
 use crate::state_topic::state::PartitionState;

@@ -1,11 +1,11 @@
 //! Detects producers that still write to the old cluster (the source) after a switch or failover.
-//! For one day after the *stop*, the end of a topic's mirroring, a *watch* periodically checks the
-//! source's logs for new records. This file decides which offsets to read and counts the results;
-//! the caller sends the requests.
+//! For one day after the stop, the source watch periodically checks the source's logs for new
+//! records. This file decides which offsets to read and counts the results; the caller sends the
+//! requests.
 //!
 //! The log end offsets at the first check after the stop are the baseline, so records that the stop
 //! left unmirrored raise no alarm. After the baseline every record counts, unless its batch has one
-//! of truemirror's producer IDs, which a *reverse mirror* uses when it copies the topic back to the
+//! of truemirror's producer IDs, which the reverse mirror uses when it copies the topic back to the
 //! source. Transaction markers do not count.
 
 use std::ops::Range;
@@ -92,8 +92,8 @@ pub enum Successor {
 }
 
 impl Successor {
-    /// `newest` is the latest period of mirroring in the state topic of either cluster. `state` is
-    /// the partition's state in the source's state topic.
+    /// `newest` is the latest turn in the state topic of either cluster. `state` is the partition's
+    /// state in the source's state topic.
     pub fn of(newest: Option<AuthoredTurn>, state: Option<&PartitionValue>) -> Self {
         let Some(AuthoredTurn { history, author }) = newest else {
             return Self::Unseen;
@@ -102,8 +102,8 @@ impl Successor {
         match (author, history.log_end, state) {
             (Author::Another, None, _) => Self::HasReturned,
             (Author::Itself | Author::Another, ..) => Self::Unseen,
-            // A stopped first period with an empty log is only a placeholder, stored for a
-            // partition that the reverse mirror never mirrored.
+            // A stopped first turn with an empty log is only a placeholder, stored for a partition
+            // that the reverse mirror never mirrored.
             (Author::Reverse, Some(0), _) if history.round == 1 => Self::Unseen,
             (Author::Reverse, Some(_), _) => Self::HasReturned,
             (Author::Reverse, None, Some(value)) if value.state == PartitionState::Mirroring => {

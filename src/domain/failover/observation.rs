@@ -1,6 +1,5 @@
-//! Facts about a partition that only its *owner*, the truemirror process that mirrors it, knows:
-//! how stale the copy is, and how mirroring ended in a switch or failover. They are collected from
-//! all processes to estimate data loss.
+//! Observations: how stale a partition's copy is, and how its owner has stopped it. They are
+//! collected from all processes to estimate data loss.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

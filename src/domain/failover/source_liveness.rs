@@ -23,7 +23,7 @@ pub const RECORDS: Duration = Duration::from_secs(60);
 pub const VERDICT_WAIT: Duration = Duration::from_millis(1_500);
 
 /// How long a stop waits for the source to list its topics. After that, it begins with the topics
-/// that are already known, while the process that coordinates the mirror keeps asking for the list.
+/// that are already known, while the coordinator keeps asking for the list.
 pub const LISTING_WAIT: Duration = Duration::from_millis(500);
 
 /// How long a command tries a source that is down, or that an operator has abandoned. It may have

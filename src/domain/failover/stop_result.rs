@@ -1,10 +1,5 @@
-//! Calculates the data loss of a completed *stop*, the step of a switch or failover that ends
-//! mirroring. It combines what each partition's *owner* (the process that mirrored it) reported
+//! Calculates the data loss of a completed stop. It combines what each partition's owner reported
 //! with a final read of the source's log.
-//!
-//! The *copy* is the partition on the destination, and its *original* is the one on the source.
-//! Records are *decided* if they are below the last stable offset, and so not held back by an open
-//! transaction.
 
 use std::cmp::Reverse;
 

@@ -11,8 +11,7 @@
 //! ```
 //!
 //! The end offsets that prove the source quiet are kept only in memory. If another process takes
-//! over the switch, it therefore goes back to `Quiet`, and again sets the *write fence*, the ACLs
-//! that deny writes on the source.
+//! over the switch, it therefore goes back to `Quiet`, and again sets the write fence.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,8 +37,8 @@ const SETTLE: Duration = Duration::from_millis(250);
 /// The pause between two reads of the end offsets, while the switch waits for anything but quiet.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long the switch waits for the processes that mirror the partitions to write their end
-/// offsets to the state topic. Older versions never write them.
+/// How long the switch waits for the owners of the partitions to write their end offsets to the
+/// state topic. Older versions never write them.
 const RECORDING_TIME: Duration = Duration::from_secs(5);
 
 /// The end offsets of one partition on both clusters, as a switch compares them. All are exclusive.
@@ -424,8 +423,8 @@ impl Progress {
     }
 
     /// True while the switch should wait for the mirrored end offsets to be written to the state
-    /// topic. A failback needs to know where each partition's copy ended. If both the mirroring
-    /// process and the source fail while mirroring stops, only the state topic can tell.
+    /// topic. A failback needs to know where each partition's copy ended. If both the owner and the
+    /// source fail while mirroring stops, only the state topic can tell.
     ///
     /// The wait begins after the first consumer offset sync, because most processes have written
     /// their end offsets by then.

@@ -1,6 +1,5 @@
-//! Decides whether to sync a group's offsets in the reverse direction: from a mirrored topic with a
-//! name prefix (the *copy*) back to its *original* on the other cluster. Offsets synced this way
-//! are called *carried*.
+//! Decides whether to sync a group's offsets in the reverse direction: from a copy with a name
+//! prefix back to its original on the other cluster. Offsets synced this way are called *carried*.
 //!
 //! A group of the same name may run on the original's cluster, and a carried offset could make it
 //! skip records. The state topic therefore always lists the carried offsets exactly. It never uses

@@ -3,8 +3,7 @@
 //! holds the consumer offsets.
 //!
 //! An application commits its input after its output was acknowledged. The output is therefore
-//! below the source's log end offsets as read after the commit, which we call the *marks* of that
-//! commit. If an offset is synced only once all mirrored partitions (*copies*) have reached its
+//! below the marks of that commit. If an offset is synced only once all copies have reached its
 //! marks, a failover repeats work but skips none.
 //!
 //! The high watermarks would not do: a leader acknowledges `acks=1` at its log end, and its high

@@ -1,12 +1,12 @@
 //! Tracks which of a group's offsets on the destination were committed by truemirror rather than by
 //! a client. The offset sync may move its own offsets backward, but not those of a client.
 //!
-//! Each offset is written to a *state record* in the state topic before it is committed, so that it
-//! is recognized after a restart. Doing that for every offset of a *busy* group would flood the
-//! state topic. Such a group gets a wildcard state record instead, which says that every offset in
-//! its partitions is truemirror's, until the group goes idle or a client commits. A process that
-//! starts from a wildcard can mistake a client's offset for its own. The group then reprocesses
-//! records, but skips none.
+//! Each offset is written to a state record before it is committed, so that it is recognized after
+//! a restart. Doing that for every offset of a *busy* group would flood the state topic. Such a
+//! group gets a wildcard state record instead, which says that every offset in its partitions is
+//! truemirror's, until the group goes idle or a client commits. A process that starts from a
+//! wildcard can mistake a client's offset for its own. The group then reprocesses records, but
+//! skips none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Handles a consumer group that keeps reading a topic on the old cluster after the topic was
-//! switched, and moves later. It decides which of the group's offsets to *carry* over to the new
+//! switched, and moves later. It decides which of the group's offsets to carry over to the new
 //! cluster.
 //!
 //! Offsets are identical on both clusters, so progress on the old one is valid on the new one as

@@ -1,12 +1,11 @@
 //! Decides what a partition appends first if the source's log starts above offset 0, and where the
-//! destination's log should start. A *prefix* is the range below the source's log start offset: it
-//! is filled with placeholder records, which DeleteRecords then removes (a *trim*). A *gap* is a
-//! range of records that expired before they were mirrored.
+//! destination's log should start. The lead-in is filled with empty records, which a trim then
+//! removes.
 
 use super::{Logs, State, TimePoint};
 use crate::state_topic::state::PartitionState;
 
-/// While a long prefix is being filled, its placeholders are removed in steps of this many offsets,
+/// While a long prefix is being filled, its fillers are removed in steps of this many offsets,
 /// which take 6 MB. Brokers free only whole segments, so smaller steps would not help.
 const TRIM_EVERY: i64 = 10_000_000;
 
@@ -26,14 +25,14 @@ pub struct Prefix<T> {
 pub enum Beginning {
     /// The next record of the source; nothing has to be filled before it.
     Record,
-    /// Placeholders for a prefix.
+    /// Fillers for a prefix.
     Prefix {
         /// The number of offsets to fill.
         offsets: i64,
         /// The first offset of the source's log.
         end_offset: i64,
     },
-    /// Placeholders for a gap, which reaches up to `end_offset`, exclusive.
+    /// Fillers for a gap, which reaches up to `end_offset`, exclusive.
     Gap {
         /// The first offset of the source's log.
         end_offset: i64,
@@ -74,7 +73,7 @@ impl<T: TimePoint> State<T> {
     }
 
     /// Like [`State::beginning`], for a gap that is handled the same way as a prefix: it is filled
-    /// with placeholders, and then everything up to its end is deleted. The state topic says when
+    /// with empty records, and then everything up to its end is deleted. The state topic says when
     /// this was chosen, which happens only if no group reads the records before the gap.
     #[doc(hidden)]
     pub fn beginning_in_gap(&self, cursor: i64, logs: &Logs) -> Beginning {
@@ -108,8 +107,8 @@ impl<T: TimePoint> State<T> {
             Self::Copying { .. } if recorded == PartitionState::Mirroring => {
                 logs.source_start?.min(replicated)
             }
-            // Mirroring is stopping, and the log has nothing but the placeholders of a prefix,
-            // which consumers should not see.
+            // Mirroring is stopping, and the log has nothing but the fillers of a prefix, which
+            // consumers should not see.
             Self::Stopping {
                 only_prefix: true, ..
             } => replicated,

@@ -1,9 +1,8 @@
-//! The state machine of a *bulk fill*, which speeds up the first copy of a compacted partition. The
-//! offsets that compaction has emptied (*holes*) are filled with large batches of placeholder
-//! records (*fillers*) instead of one control record each. The segment is then rolled, and the
-//! destination's log cleaner removes the fillers. `Bulk::next` picks the next task from the
-//! [`FillStage`] in the state topic, and the caller runs it. A *stop* ends mirroring and makes the
-//! topic writable in a switch or failover. It can come at any stage.
+//! The state machine of a bulk fill, which speeds up the first copy of a compacted partition. The
+//! holes that compaction has left are filled with large batches of fillers instead of one control
+//! record each. The segment is then rolled, and the destination's log cleaner removes the fillers.
+//! `Bulk::next` picks the next task from the [`FillStage`] in the state topic, and the caller runs
+//! it. A stop can come at any stage.
 //!
 //! ```text
 //! None ─────► Filling    after the first response of the source, if a bulk fill is worthwhile

@@ -1,13 +1,11 @@
-//! The errors of the requests made during a bulk fill, which fills the empty offsets of a compacted
-//! partition with placeholder records and waits for the log cleaner to remove them.
+//! The errors of the requests made during a bulk fill.
 
 /// Why a log cleaner check, a config read or a replica scan returned no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BulkRequestError {
     #[error("the partition has no leader")]
     NoLeader,
-    /// The task that scans a replica for remaining placeholder records has panicked, or was
-    /// cancelled.
+    /// The task that scans a replica for remaining fillers has panicked, or was cancelled.
     #[error("the scan has ended without a result")]
     ScanEnded,
     /// The message of the Kafka client, whose error types this crate does not know.

@@ -1,11 +1,6 @@
 //! The events and effects of [`Lifecycle::on`](super::Lifecycle::on), the state machine of one
-//! mirrored partition. The process that mirrors the partition (its *owner*) feeds it events, and
-//! carries out the effects. The `AppendMachine` is a separate state machine, which writes the
-//! batches to the destination.
-//!
-//! A *stop* makes the destination partition writable in a switch or failover: it copies the last
-//! records, and may write a *fence*, a control record that makes the broker reject late requests. A
-//! *prefix* is the range of offsets below the source's log start offset.
+//! mirrored partition. The partition's owner feeds it events, and carries out the effects. The
+//! `AppendMachine` is a separate state machine, which writes the batches to the destination.
 
 use std::ops::Range;
 
@@ -64,8 +59,7 @@ pub enum Event<T> {
     SourceContinued,
     /// The prefix that must be filled before the first record.
     Prefix(Option<Prefix<T>>),
-    /// Asks to begin copying, if the logs agree and the config overrides that a mirrored topic
-    /// needs are applied.
+    /// Asks to begin copying, if the logs agree and the topic is held.
     Copy,
     /// The destination has all offsets below this offset.
     Acknowledged(i64),
@@ -77,8 +71,8 @@ pub enum Event<T> {
     Trim(Trim<T>),
     /// The destination's log starts at this offset now.
     Trimmed(i64),
-    /// truemirror no longer leads the partition as a temporary broker to skip offsets, or waits to
-    /// do so. A real broker is the leader, and the log may have grown.
+    /// No takeover of the partition is running or awaited any more. A real broker is the leader,
+    /// and the log may have grown.
     TakeoverEnded,
 
     /// No request to the destination is in flight any more.
@@ -118,8 +112,8 @@ pub struct Now<'a, T> {
     /// Whether the partition may start mirroring. False while the mirror is starting up or shutting
     /// down.
     pub may_start: bool,
-    /// The log has, or may soon get, placeholder records that consumers can see. They fill the
-    /// offsets that compaction has emptied, until the log cleaner removes them.
+    /// The log has, or may soon get, the fillers of a bulk fill, which consumers can see until the
+    /// log cleaner removes them.
     pub fills_in_bulk: bool,
     /// Converts between a `Reason` and the text that the state topic, [`Failure`] and `TopicGate`
     /// store.
@@ -150,7 +144,7 @@ pub enum Effect<T> {
     Fetch,
     /// Append the queued batches to the destination.
     Append,
-    /// Ask for the config overrides of a mirrored topic to be applied to the destination topic.
+    /// Ask for the destination topic to be held.
     HoldConfigs,
     /// Tell the other truemirror processes that the partition is free, and forget it.
     Release,
@@ -211,8 +205,8 @@ pub struct FailureReport<T> {
     pub attempt: u32,
     /// The partition has already failed for the same reason, or this is a failed retry.
     pub is_repeated: bool,
-    /// The logs have diverged, and the process that coordinates the mirror will repair that as
-    /// `on_divergence` says, and report it.
+    /// The logs have diverged, and the coordinator will repair that as `on_divergence` says, and
+    /// report it.
     pub is_repaired: bool,
 }
 

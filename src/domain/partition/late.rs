@@ -1,7 +1,5 @@
-//! When mirroring stops for a switch or failover, a delayed request of truemirror must not land
-//! among the applications' new records. This file decides whether one still could. Only then does
-//! truemirror write a *fence*, a control record with a bumped producer epoch, which makes the
-//! broker reject such requests. The *owner* is the process that mirrors the partition.
+//! After a stop, a delayed request of truemirror must not land among the applications' new records.
+//! This file decides whether one still could. Only then does the owner write an epoch barrier.
 //!
 //! truemirror numbers its batches so that, as long as the broker remembers our producer, the
 //! sequence check accepts a batch only at its intended offset. So a late batch is harmless once the
@@ -9,9 +7,8 @@
 //! owner took over the partition.
 //!
 //! The exception is a former owner that is still running, and so can fetch newer records. After its
-//! membership in the group of truemirror processes (its *lease*) expires, it only continues its own
-//! unbroken sequence of appends, and only for [`LEASE_GRACE`]. One append by the new owner breaks
-//! that sequence.
+//! lease expires, it only continues its own unbroken sequence of appends, and only for
+//! [`LEASE_GRACE`]. One append by the new owner breaks that sequence.
 
 use std::time::Duration;
 

@@ -1,11 +1,9 @@
-//! The state machine of one mirrored partition, in the process that mirrors it (its *owner*).
-//! [`Lifecycle::on`] takes an event, changes the state and returns effects for the caller to carry
-//! out. No other code changes this state. `now.machine` is a separate state machine, which appends
-//! the batches to the destination.
+//! The state machine of one mirrored partition, in its owner. [`Lifecycle::on`] takes an event,
+//! changes the state and returns effects for the caller to carry out. No other code changes this
+//! state. `now.machine` is a separate state machine, which appends the batches to the destination.
 //!
 //! It moves the partition from the state *recorded* in the state topic towards the state that the
-//! operator *desires*: mirroring, paused or stopped. A *stop* copies the last records and makes the
-//! destination writable, for a switch or failover.
+//! operator *desires*: mirroring, paused or stopped.
 
 use super::events::{Effect, Event, FailureReport, GiveUpReason, Now, Report};
 use super::failure::{Cause, Failure, Recovery};
@@ -37,7 +35,7 @@ const WAITS_FOR_TRUNCATION: &str = "truemirror removes records that only the des
 /// The effects of one event. Most events have none, and an empty `Vec` allocates nothing.
 type Effects<T> = Vec<Effect<T>>;
 
-/// The state of a partition in the process that owns it. `T` is a point in time.
+/// The state of a partition in its owner. `T` is a point in time.
 #[derive(Debug)]
 pub struct Lifecycle<T> {
     state: State<T>,
@@ -52,7 +50,7 @@ pub struct Lifecycle<T> {
 }
 
 impl<T> Now<'_, T> {
-    /// True if the config overrides of a mirrored topic are applied, so that appends may begin.
+    /// True if the topic is held, so that appends may begin.
     fn is_held(&self) -> bool {
         self.topic
             .is_some_and(|topic| matches!(topic.gate, TopicGate::Held(_)))
@@ -244,9 +242,8 @@ impl<T: TimePoint> Lifecycle<T> {
         Vec::new()
     }
 
-    /// Called when DeleteRecords has moved the destination's log start offset to `start`. Copying
-    /// begins once it has removed all the placeholder records that filled the offsets below the
-    /// source's log start offset.
+    /// Called when a trim has moved the destination's log start offset to `start`. Copying begins
+    /// once it has removed all the fillers of the lead-in.
     fn trimmed(&mut self, start: i64) -> Effects<T> {
         self.state.set_trim(Trim::Idle);
 
@@ -317,8 +314,8 @@ impl<T: TimePoint> Lifecycle<T> {
         }
     }
 
-    /// Continues after both logs were found equal: waits until the config overrides of a mirrored
-    /// topic are applied, writes MIRRORING, and then copies records.
+    /// Continues after both logs were found equal: waits until the topic is held, writes MIRRORING,
+    /// and then copies records.
     fn copy(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let recorded = now.recorded.value();
         let Some(offset) = now.machine.cursor() else {
@@ -326,9 +323,8 @@ impl<T: TimePoint> Lifecycle<T> {
         };
 
         if !now.is_held() {
-            // Writing the offset up to which the logs agree tells the process that coordinates the
-            // mirror that the topic is a copy of the source's. It then applies the config
-            // overrides.
+            // Writing the offset up to which the logs agree tells the coordinator that the topic is
+            // a copy of the source's. It then holds the topic.
             let adopt = (recorded.adopted_below < 0 && now.recorded.is_settled()).then(|| {
                 Effect::Write(PartitionWrite {
                     adopted_below: Some(offset),
@@ -395,8 +391,7 @@ impl<T: TimePoint> Lifecycle<T> {
         ]
     }
 
-    /// Called after truemirror has briefly led the partition itself, as a broker, to skip offsets.
-    /// Only a new comparison shows what the log contains now.
+    /// Called after a takeover. Only a new comparison shows what the log contains now.
     fn end_takeover(&mut self, now: &Now<'_, T>) -> Effects<T> {
         // Replacing the append machine drops the response to a stop's pending request to the
         // source, so that request is retried.
@@ -550,8 +545,7 @@ impl<T: TimePoint> Lifecycle<T> {
         let recorded = now.recorded.value();
         let reason = recorded.error_message.as_deref();
         if let State::Failed(failure) = &mut self.state {
-            // The process that coordinates the mirror may have added to the message in the state
-            // topic.
+            // The coordinator may have added to the message in the state topic.
             if now.recorded.is_settled()
                 && let Some(reason) = reason
             {
@@ -581,9 +575,8 @@ impl<T: TimePoint> Lifecycle<T> {
         [Effect::EndWork].into_iter().chain(retry).collect()
     }
 
-    /// Fails the partition while its topic is repaired. FAILED tells the process that coordinates
-    /// the mirror that this partition sends nothing more, so that it may delete or truncate the
-    /// topic.
+    /// Fails the partition while its topic is repaired. FAILED tells the coordinator that this
+    /// partition sends nothing more, so that it may delete or truncate the topic.
     fn wait_for_repair(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let Some(destination_topic_id) = self.desired.and_then(|desired| desired.recreating) else {
             return Vec::new();
@@ -637,8 +630,8 @@ impl<T: TimePoint> Lifecycle<T> {
         let has_fillers = recorded.fill_stage.needs_cleaner();
         let is_aligned = now.machine.is_positioned() && now.is_held() && !has_fillers;
         // Whether the source is down plays no part here, because only a request made during the
-        // stop can show that. But the last records are not copied into a log that has placeholder
-        // records which consumers can see.
+        // stop can show that. But the last records are not copied into a log that has fillers which
+        // consumers can see.
         let may_catch_up = recorded.fill_stage == FillStage::None;
         self.state = self
             .state

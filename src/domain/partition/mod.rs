@@ -1,7 +1,6 @@
-//! The state of a mirrored partition, in the process that owns it. `Lifecycle::on` makes every
-//! change, and returns effects for the `mirror` crate to carry out. A partition first compares both
-//! logs (`Aligning`), and then copies records until it is paused, stopped for a switch or failover,
-//! or fails.
+//! The state of a mirrored partition, in its owner. `Lifecycle::on` makes every change, and returns
+//! effects for the `mirror` crate to carry out. A partition first compares both logs (`Aligning`),
+//! and then copies records until it is paused, stopped for a switch or failover, or fails.
 //!
 //! ```text
 //! Unknown ──► Aligning ──► Copying ──► Draining ──► Resting (PAUSED)

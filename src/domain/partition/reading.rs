@@ -40,8 +40,7 @@ enum Problem {
     },
     /// The source's leader has the records, but does not know their epoch.
     UnknownEpoch,
-    /// The source is itself a mirrored topic, and has placeholder records there that its mirror
-    /// will remove.
+    /// The source is itself a mirrored topic, and has fillers there that its mirror will remove.
     Fillers,
     /// The batch cannot be copied.
     Batch {

@@ -1,6 +1,6 @@
-//! What the process that mirrors a partition knows about its entry in the state topic: the state
-//! that the operator wants, the recorded state, and the write that is queued or in flight. Writes
-//! are coalesced, but a known data loss (the field `doubts`) is never dropped. The caller sends the
+//! What the owner of a partition knows about its entry in the state topic: the state that the
+//! operator wants, the recorded state, and the write that is queued or in flight. Writes are
+//! coalesced, but a known data loss (the field `doubts`) is never dropped. The caller sends the
 //! writes.
 
 use crate::shard::PartitionWrite;
@@ -79,8 +79,7 @@ impl Recorded {
         queued.unwrap_or(self.value.doubts)
     }
 
-    /// True if records are known to have expired before they were mirrored (a *gap*), and that may
-    /// not be in the state topic yet.
+    /// True if the partition has a known gap that may not be in the state topic yet.
     pub fn may_lack_gap(&self) -> bool {
         self.data_loss().gap.is_some() && !self.is_settled()
     }

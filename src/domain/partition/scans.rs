@@ -1,6 +1,5 @@
-//! Waits for the log cleaner to remove the placeholder records (*fillers*) with which truemirror
-//! filled the empty offsets of a compacted partition. It schedules *scans*, reads that look for the
-//! first remaining filler on a replica, and tracks how far each replica is clean.
+//! Waits for the log cleaner to remove the fillers of a bulk fill. It schedules *scans*, reads that
+//! look for the first remaining filler on a replica, and tracks how far each replica is clean.
 //!
 //! Each replica cleans independently, and no API reports its progress. A follower that still has
 //! fillers would expose them once it becomes the leader.

@@ -1,10 +1,6 @@
 //! The in-memory states of a mirrored partition, and `State::next`, which picks the next step from
-//! the state *recorded* in the state topic towards the state that the operator *desires*. The
-//! caller takes the step.
-//!
-//! A *stop* makes the destination partition writable in a switch or failover. A *prefix* is the
-//! range below the source's log start offset, which is filled with placeholder records and then
-//! deleted.
+//! the state recorded in the state topic towards the state that the operator desires. The caller
+//! takes the step.
 
 use std::time::Duration;
 
@@ -18,7 +14,7 @@ use crate::state_topic::state::{DesiredState, PartitionState};
 /// EPOCH_FENCING is written to the state topic.
 const FENCING_LASTS: Duration = Duration::from_secs(1);
 
-/// The state of a partition in the process that owns it. `T` is a point in time.
+/// The state of a partition in its owner. `T` is a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State<T> {
     /// The process has not begun anything yet. It must know the state in the state topic first.
@@ -57,8 +53,8 @@ pub enum State<T> {
     Stopping {
         /// The current step.
         stop: Stop<T>,
-        /// The destination has nothing but the placeholder records of a partly filled prefix.
-        /// Consumers should not see them, so they are removed.
+        /// The destination has nothing but the fillers of a partly filled prefix. Consumers should
+        /// not see them, so they are removed.
         only_prefix: bool,
         /// Why both logs cannot be compared now.
         incomparable: Option<Incomparable<T>>,

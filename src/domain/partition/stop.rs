@@ -1,11 +1,9 @@
-//! The steps of a *stop*, which takes a mirrored partition to STOPPED so that applications can
-//! write to it after a switch or failover: copy the last records, await the last responses, write
-//! the fence, and wait for its replication. `Stop::next` returns the next task, and the caller runs
-//! it. *Undecided* offsets are those after the source's last stable offset.
+//! The steps of a stop, which takes a mirrored partition to STOPPED so that applications can write
+//! to it: copy the last records, await the last responses, write the epoch barrier, and wait for
+//! its replication. `Stop::next` returns the next task, and the caller runs it.
 //!
-//! The *fence* is a control record with a bumped producer epoch, after which the broker rejects
-//! late appends from truemirror. If no append can be late (`late.rs`), the step `Fence` writes
-//! nothing, and only checks where the log ends.
+//! The released names `Fence` and `Unfenced` refer to the epoch barrier, not to ACLs. If no append
+//! can be late (`late.rs`), the step `Fence` writes nothing, and only checks where the log ends.
 //!
 //! ```text
 //! CatchUp ──► AskUndecided ──► CatchUp ──► Drain ──► Fence ──► Replicate ──► End

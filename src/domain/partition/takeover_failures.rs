@@ -1,6 +1,5 @@
-//! Backoff for failed takeovers. In a takeover, truemirror briefly leads a destination partition as
-//! a broker to skip offsets. After a rejection or three retriable failures in a row, the partition
-//! requests no takeover for a minute, and fills the offsets by appending instead.
+//! Backoff for failed takeovers. After a rejection or three retriable failures in a row, the
+//! partition requests no takeover for a minute, and fills the offsets by appending instead.
 
 use std::time::Duration;
 
@@ -18,8 +17,8 @@ const PAUSE: Duration = Duration::from_secs(60);
 pub enum TakeoverResult {
     /// The log end offset has advanced, by records or by skipped offsets.
     Advanced,
-    /// Counts as neither success nor failure: another process was using the broker id, or the
-    /// process that mirrors the partition no longer needed the takeover.
+    /// Counts as neither success nor failure: another process was using the broker id, or the owner
+    /// no longer needed the takeover.
     Void,
     /// A retry may succeed.
     Retriable,

@@ -1,7 +1,6 @@
-//! Before a switch or failover, truemirror also copies the offsets after the source's last stable
-//! offset (the *undecided* ones). This file collects the transactions in that range that must be
-//! skipped. They are aborted or still open, so no read_committed consumer of the source has seen
-//! their records.
+//! A stop also copies the undecided offsets. This file collects the transactions in that range that
+//! must be skipped. They are aborted or still open, so no read_committed consumer of the source has
+//! seen their records.
 
 use std::collections::HashMap;
 

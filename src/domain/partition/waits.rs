@@ -1,6 +1,6 @@
-//! What a mirrored partition can be waiting for: a comparison of both logs, a DeleteRecords request
-//! that advances the destination's log start offset (a *trim*), or an open transaction on the
-//! source. Only some variants of `State` track these, so this file also has their accessors.
+//! What a mirrored partition can be waiting for: a comparison of both logs, a trim, or an open
+//! transaction on the source. Only some variants of `State` track these, so this file also has
+//! their accessors.
 
 use super::{State, TimePoint};
 use crate::status::OpenTransaction;

@@ -1,7 +1,5 @@
-//! The single table of how each reason code affects the commands (`check`, `switch`, `failover`,
-//! and `finish`, which ends mirroring permanently), the log and the status page. A *finding* is a
-//! problem that the readiness check reports with one of these codes. A *pair* is two mirrors in
-//! opposite directions between the same clusters.
+//! The single table of how each reason code affects the commands (`check`, `switch`, `failover` and
+//! `finish`), the log and the status page. The findings of a verdict have these codes too.
 
 use super::Code;
 

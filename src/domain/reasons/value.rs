@@ -1,6 +1,5 @@
-//! A *reason* tells the operator why a partition, topic or switch has failed or is waiting. It has
-//! a stable code, a description, and optionally a remedy. `wire::reason_text` converts it to and
-//! from its stored text.
+//! A reason as a value: a stable code, a description, and optionally a remedy. `wire::reason_text`
+//! converts it to and from its stored text.
 
 use super::Code;
 use super::command::with_command;

@@ -4,8 +4,7 @@
 //! reads the logs.
 //!
 //! Records that were in the destination before this mirror started are *adopted*: they must match
-//! the source's, but may come from any producer. A *turn* is a period during which a topic is
-//! mirrored in one direction.
+//! the source's, but may come from any producer.
 
 use std::time::Duration;
 
@@ -80,7 +79,7 @@ impl CommonRecords {
 /// (`mirror.policy.on_gap`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnGap {
-    /// Fill their offsets with placeholder records, and warn.
+    /// Fill their offsets with fillers, and warn.
     #[default]
     Fill,
     /// The partition becomes FAILED.

@@ -3,9 +3,8 @@
 //!
 //! Offsets that compaction has emptied stay empty when `cleanup.policy` changes from `compact` to
 //! `delete`, and each replica has cleaned at different times. The current policy then does not
-//! explain the missing records, so a *note* in the state topic remembers the earlier one. The note
-//! is *open* while the topic is compacted. After the change it is *closed*, and has the source's
-//! end offsets at that time.
+//! explain the missing records, so a note remembers the earlier one (see
+//! `state_topic::compaction`).
 
 use super::align::CommonRecords;
 use crate::state_topic::compaction::Compaction;
@@ -27,8 +26,7 @@ impl CompactionNotes {
     /// the topic was never seen compacted.
     pub fn compacted_below(&self, partition: i32, common: CommonRecords) -> i64 {
         // A mirror that was stopped or deleted never closes its note. So another mirror's open note
-        // counts only for the offsets from earlier periods of mirroring (*turns*), not for all
-        // offsets.
+        // counts only for the offsets from earlier turns, not for all offsets.
         let end_of_earlier_turns = match (common.running(), common.fact) {
             (Some(running), _) => running.written_from,
             (None, Some(stopped)) => stopped.history.log_end.unwrap_or(common.below),

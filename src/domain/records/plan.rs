@@ -1,6 +1,5 @@
 //! Decides how each batch of a Fetch response is copied to the destination: unchanged, re-encoded,
-//! or replaced by placeholder records (*fillers*). It sees only batch headers, and refers to
-//! batches by index.
+//! or replaced by fillers. It sees only batch headers, and refers to batches by index.
 //!
 //! The copy gets the records that a read_committed consumer of the source sees, and fillers at
 //! offsets without a visible record.

@@ -1,6 +1,5 @@
-//! `truemirror replay` sends records that were saved from a diverged standby to the cluster that
-//! clients are using. This file determines that cluster for a mirror without a *pair*, a configured
-//! mirror in the opposite direction. For a pair, `failback::planner` decides.
+//! Determines the active cluster, to which `truemirror replay` sends records, for a mirror without
+//! a pair. For a pair, `failback::planner` decides.
 
 use crate::failback::history::{Author, AuthoredTurn};
 use crate::failback::snapshot::Direction;
@@ -10,9 +9,8 @@ use crate::state_topic::state::DesiredState;
 /// for the topic in this mirror.
 ///
 /// That mirroring of a topic was stopped does not prove that clients use the destination, because a
-/// manual failback may have moved them since. So `newest` decides, the last period of mirroring
-/// between the two topics: clients use its source while it runs, and its destination once it has
-/// stopped.
+/// manual failback may have moved them since. So `newest` decides, the last turn between the two
+/// topics: clients use its source while it runs, and its destination once it has stopped.
 pub fn direction_without_pair(
     desired: Option<DesiredState>,
     newest: Option<AuthoredTurn>,

@@ -1,7 +1,5 @@
-//! Decides which rescue topics `truemirror replay` skips, and why. A *rescue topic* holds the
-//! records that only a diverged standby had, saved before a *repair* removed them there. A replay
-//! sends them to the active cluster. Risky ones, such as Kafka Streams changelogs, are replayed
-//! only if the operator names them.
+//! Decides which rescue topics `truemirror replay` skips, and why. Risky ones, such as those of
+//! Kafka Streams changelogs, are replayed only if the operator names them.
 
 use std::fmt;
 

@@ -1,5 +1,4 @@
-//! `truemirror replay` resends *rescued* records, which never reached the active cluster before a
-//! failover. In a compacted partition they must not overwrite newer values. This file tracks the
+//! In a compacted partition, replayed records must not overwrite newer values. This file tracks the
 //! keys that clients have written since the failover, and the keys that a client and the replay
 //! wrote concurrently, so that the old value won.
 

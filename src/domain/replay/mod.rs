@@ -1,7 +1,5 @@
 //! The decisions of `truemirror replay`: where to send records, which to skip, and what to warn
-//! about. The command sends to the active cluster the records that only a diverged standby had,
-//! which were saved to a *rescue topic* before they were removed there. The `rescue` crate reads
-//! and sends the records.
+//! about. The `rescue` crate reads and sends the records.
 
 pub mod active;
 pub mod choice;

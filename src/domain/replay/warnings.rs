@@ -1,8 +1,6 @@
-//! `truemirror replay` resends *rescued* records: those that were lost in a failover, and later
-//! saved from the old cluster. In a compacted topic it must not overwrite a key that clients have
-//! written since, so it looks for those keys in the *active log*, the partition on the cluster that
-//! clients use now. This file lists the warnings for when that log may no longer show all of them,
-//! for example because tombstones have expired.
+//! In a compacted topic, a replay must not overwrite a key that clients have written since the
+//! failover, so it looks for those keys in the active cluster's log. This file lists the warnings
+//! for when that log may no longer show all of them, for example because tombstones have expired.
 
 use std::fmt;
 use std::time::Duration;

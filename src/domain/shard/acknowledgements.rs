@@ -1,6 +1,5 @@
 //! Records in the state topic that an operator has dismissed the warnings about a topic, or has
-//! accepted a rebuilt source cluster. The methods extend `Draft`, the pending changes to a state
-//! topic partition. A *note* is a small state record about a topic, such as a warning.
+//! accepted a rebuilt source cluster.
 
 use std::sync::Arc;
 

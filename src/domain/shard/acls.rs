@@ -1,6 +1,5 @@
 //! Tracks in the state topic which ACLs a mirror has copied to the destination, so that it only
-//! ever deletes its own. `Shard` is the content of a state topic partition, and `Draft` its pending
-//! changes. The caller creates and deletes the ACLs.
+//! ever deletes its own. The caller creates and deletes the ACLs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

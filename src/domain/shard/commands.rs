@@ -1,10 +1,5 @@
-//! Reads and writes the `Commands` records in a state topic partition. `Shard` is the content of
-//! that partition, and `Draft` its pending changes. Where mirrors run in both directions, each site
-//! stores its last switch or failover command per topic, and the last one it accepted from the
-//! other site. Together they determine the mirroring direction. `promotions` and
-//! `failback::planner` decide their content.
-//!
-//! A *turn* is one period of mirroring a topic in one direction.
+//! Reads and writes the `Commands` records in a state topic partition. Those of both sites together
+//! determine the direction of a pair. `promotions` and `failback::planner` decide their content.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

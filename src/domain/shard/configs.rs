@@ -1,6 +1,6 @@
 //! Keeps two facts about topic configs in the state topic: the source topic's retention, which a
-//! failover needs when the source is down, and the *mismatches*, configs that differ from the
-//! source's after a switch or failover.
+//! failover needs when the source is down, and the configs that differ from the source's after a
+//! switch or failover.
 
 use std::sync::Arc;
 

@@ -2,9 +2,8 @@
 //! read through it, so they see each other's changes, and its records are then appended together.
 //! The other files of this module add the methods that decide which changes are allowed.
 //!
-//! There are three kinds of records: *states* of mirrors, topics and partitions, *notes* with
-//! additional facts that older versions ignore, and *commands*, which store the last switch or
-//! failover between the two clusters.
+//! There are three kinds of records: the states of mirrors, topics and partitions, notes, and the
+//! command records of a pair.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -1,9 +1,7 @@
-//! Tracks early rescues in the state topic. A repair removes the records that exist only on a
-//! diverged standby. While it waits for approval, an *early rescue* already saves those records to
-//! a separate *rescue topic*, from which `truemirror replay` can send them to the active cluster.
+//! Tracks early rescues in the state topic.
 //!
-//! A small state record (a *note*) stores the progress of each early rescue, and the `Fate` of its
-//! records: whether they were removed from their topic, and so need a replay, or have stayed.
+//! A note stores the progress of each early rescue, and the `Fate` of its records: whether they
+//! were removed from their topic, and so need a replay, or have stayed.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Removes all state topic records about a topic that has *ended*, so that its name is free for a
 //! new topic. A topic ends when it is gone from the clusters, or when its mirroring has stopped and
-//! will not start again. The caller decides that, and first writes a small state record (a *note*)
-//! of the kind `Ended` for the topic.
+//! will not start again. The caller decides that, and first writes a note of the kind `Ended` for
+//! the topic.
 
 use std::collections::BTreeSet;
 

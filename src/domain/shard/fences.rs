@@ -1,4 +1,4 @@
-//! Lists the deny ACLs of a standby's *fences* in the state topic, so that a switch or failover can
+//! Lists the deny ACLs of a standby's fences in the state topic, so that a switch or failover can
 //! remove exactly those. Each kind of fence has a stored form of its own. The caller creates and
 //! removes the ACLs.
 

@@ -1,7 +1,6 @@
-//! In a *bulk fill*, truemirror writes placeholder records at the empty offsets of a compacted
-//! destination topic. Meanwhile it overrides configs of the topic, such as `cleanup.policy`. This
-//! file stores the original values in the state topic, so that a switch or failover can restore
-//! them, and drops them when the fill is over.
+//! A bulk fill overrides configs of the topic, such as `cleanup.policy`. This file stores the
+//! original values in the state topic, so that a switch or failover can restore them, and drops
+//! them when the fill is over.
 
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
-//! The state topic changes for `truemirror finish`, which ends the mirroring of topics after a
-//! migration. In this file, *finished* always refers to that command. A small state record (a
-//! *note*) first marks each topic as finished. The topic is then *wound down*: its mirroring is
-//! stopped and its state records are removed. Mirroring of a single topic can later be resumed.
-//! `readiness::finish` decides whether a topic may be finished.
+//! The state topic changes for `truemirror finish`. A note first marks each topic as finished. The
+//! topic is then *wound down*: its mirroring is stopped and its state records are removed.
+//! Mirroring of a single topic can later be resumed. `readiness/rules/finish` decides whether a
+//! topic may be finished.
 
 use std::sync::Arc;
 

@@ -3,10 +3,8 @@
 //! a group backwards only from an offset that they list, so it never undoes the progress of a real
 //! consumer.
 //!
-//! Offsets that were committed before the current copy of a topic began, for example before a
-//! repair truncated it, are *inherited*, and may be replaced too. A group's *limit* is the offset
-//! to which it must be rewound, because the records it read from there on are gone. `Shard` is the
-//! content of a state topic partition, and `Draft` its pending changes.
+//! Inherited offsets (see `state_topic::group_records`) may be replaced too. A group's *limit* is
+//! the offset to which it must be rewound, because the records it read from there on are gone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

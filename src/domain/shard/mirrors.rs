@@ -1,6 +1,6 @@
 //! Creates and deletes a mirror's own record in the state topic. A deletion removes all state
-//! records of the mirror, but leaves one for each *stopped* topic, which a switch or failover has
-//! made writable. Clients now write to such a topic, so a later mirror must not overwrite it.
+//! records of the mirror, but leaves one for each stopped topic. Clients now write to such a topic,
+//! so a later mirror must not overwrite it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -180,8 +180,8 @@ impl Draft<'_> {
 }
 
 /// Keeps only the newest `History` for each partition and source topic. A `History` has the offsets
-/// of one period of mirroring. Older ones can be dropped, because only the newest says which
-/// records both logs have.
+/// of one turn. Older ones can be dropped, because only the newest says which records both logs
+/// have.
 fn newest_turns<'h>(histories: impl Iterator<Item = &'h (i32, History)>) -> Vec<(i32, History)> {
     let mut sorted: Vec<_> = histories.copied().collect();
     sorted.sort_by_key(|(index, history)| {

@@ -1,7 +1,7 @@
-//! A `Shard` is the in-memory content of one partition of the state topic, `__mirror_state`. A
-//! request never changes it directly, but adds records to a [`Draft`]. The caller appends those,
-//! applies them to the shard once they are in the log, and only then responds. Each submodule adds
-//! the `Draft` methods for one kind of request.
+//! A `Shard` is the in-memory content of one partition of the state topic. A request never changes
+//! it directly, but adds records to a [`Draft`]. The caller appends those, applies them to the
+//! shard once they are in the log, and only then responds. Each submodule adds the `Draft` methods
+//! for one kind of request.
 
 mod acknowledgements;
 mod acls;
@@ -94,9 +94,9 @@ impl Shard {
 
     /// Applies the state record at `offset` of the log.
     ///
-    /// The *state epoch* of a value is its version number. A record with an older state epoch than
-    /// the known value changes nothing. But the known value must then be written again
-    /// ([`Shard::overtaken`]), because compaction keeps the last record, not the newest state.
+    /// A record with an older state epoch than the known value changes nothing. But the known value
+    /// must then be written again ([`Shard::overtaken`]), because compaction keeps the last record,
+    /// not the newest state.
     pub fn apply(&mut self, offset: i64, record: StateRecord) {
         let Some(mut value) = record.value else {
             self.values.remove(&record.key);
@@ -219,9 +219,8 @@ impl Shard {
         self.overtaken.iter().filter_map(current).collect()
     }
 
-    /// True once a truemirror process has become the writer (*coordinator*) of this log. It appends
-    /// the record that names it as the coordinator only after the records that it has to restore,
-    /// so those are all there.
+    /// True once a process has become the coordinator of this log. It appends the record that names
+    /// it as the coordinator only after the records that it has to restore, so those are all there.
     pub fn is_taken_over(&self) -> bool {
         self.get(&StateKey::Coordinator).is_some()
     }

@@ -1,6 +1,4 @@
-//! Reads, writes and removes *notes*: small records in the state topic with one fact about a mirror
-//! or topic, such as a warning or an approval. Older versions ignore them. `Draft` holds the
-//! pending changes to a state topic partition, and `Shard` its current content.
+//! Reads, writes and removes the notes of a state topic partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,8 @@
 //! Writes the state of a mirrored partition, such as MIRRORING or FAILED, to the state topic. A
 //! write is checked against the allowed transitions and, as a compare-and-set, against the record's
-//! version (its *state epoch*).
+//! state epoch.
 //!
-//! truemirror fills empty offsets with placeholder records (*fillers*), which are removed later.
-//! The *fill stage* says whether the log may still hold fillers that consumers can see.
+//! The record's `FillStage` says whether the log may still hold fillers that consumers can see.
 
 use std::sync::Arc;
 
@@ -40,8 +39,8 @@ pub struct PartitionWrite {
     pub producer_generation: Option<i32>,
     /// All known data loss of the mirrored partition.
     pub doubts: Option<DataLoss>,
-    /// The offsets of the current period of mirroring, from which a failback works out which
-    /// records both logs share.
+    /// The offsets of the current turn, from which a failback works out which records both logs
+    /// share.
     pub history: Option<History>,
     /// The new fill stage.
     pub fill_stage: Option<FillStage>,

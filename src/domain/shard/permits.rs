@@ -1,7 +1,6 @@
-//! Stores repair permits in the state topic. A repair removes the records that exist only on the
-//! standby, and a *permit* approves that up to given end offsets. It comes from an operator, or
-//! from a failover when the old cluster returns. This file also records offsets that expired before
-//! they were saved. The caller decides whether a repair may run.
+//! Stores permits in the state topic. A permit comes from an operator, or from a failover when the
+//! old cluster returns. This file also records offsets that expired before they were saved. The
+//! caller decides whether a repair may run.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,8 +22,8 @@ impl Draft<'_> {
     /// Called when the old active cluster returns after a failover. Grants a permit on behalf of
     /// that failover, up to the `log_ends` that the cluster has now.
     ///
-    /// This happens at most once in the period of mirroring that follows the failover, whose number
-    /// is `turn`. So records that a producer writes later are never covered.
+    /// This happens at most once in the turn that follows the failover, whose number is `turn`. So
+    /// records that a producer writes later are never covered.
     #[doc(hidden)]
     pub fn note_return(
         &mut self,

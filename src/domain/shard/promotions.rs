@@ -1,10 +1,6 @@
 //! Records a *promotion* in the state topic: a switch or failover that makes this cluster active
-//! for topics of a *pair*, two mirrors in opposite directions. It *stops* the topics, which ends
-//! their mirroring and makes them writable. It also stores a command record, from which both sites
+//! for topics of a pair. It stops the topics, and stores a command record, from which both sites
 //! derive the mirroring direction (`failback::direction`).
-//!
-//! A *turn* is one period of mirroring a topic in one direction. Before a mirror begins a turn, it
-//! announces that with a *claim* in the topic's state record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -11,8 +11,7 @@ use crate::state_topic::state::PartitionState;
 /// Why a request was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// Another request changed the state first, so its version number (*state epoch*) is not the
-    /// expected one.
+    /// Another request changed the state first, so its state epoch is not the expected one.
     #[error("the state changed in the meantime: expected state epoch {expected}, found {current}")]
     StateEpoch {
         /// The state epoch that the request expects.

@@ -1,6 +1,5 @@
-//! After a switch or failover, truemirror *watches* the old source for *late writes*: records from
-//! producers that have not moved. This file stores the results in the topic's record in the state
-//! topic, and lets an operator dismiss them.
+//! Stores the late writes that the source watch has found in the topic's state record, and lets an
+//! operator dismiss them.
 
 use std::sync::Arc;
 

@@ -1,8 +1,6 @@
-//! To *stop* a topic is to end its mirroring and make it writable, as a failover does. This file
-//! maintains the *stop note*, the record in the state topic that describes such a stop. It is
-//! written when an operator stops the topic, and later gets the result, including any records that
-//! were not mirrored. Acknowledging those missing records removes it. The [`FailoverPoint`] is
-//! written along with it.
+//! Maintains the note that describes the stop of a topic. It is written when an operator stops the
+//! topic, and later gets the result, including any records that were not mirrored. Acknowledging
+//! those missing records removes it. The [`FailoverPoint`] is written along with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! Records in the state topic that a topic is to be *stopped*: mirroring ends and the destination
-//! becomes writable. If the source has a new topic or new partitions (an `Addition`), the stop
-//! first waits for them to be copied. The caller decides how long.
+//! Records in the state topic that a topic is to be stopped. If the source has a new topic or new
+//! partitions (an `Addition`), the stop first waits for them to be copied. The caller decides how
+//! long.
 
 use std::sync::Arc;
 

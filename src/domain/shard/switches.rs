@@ -1,6 +1,6 @@
-//! Records a switch, the planned move of topics to the standby, in the state topic: its start, each
-//! step, and the point at which its topics stop mirroring. Each step is a compare-and-set, so a
-//! switch cannot both complete and be aborted. The caller decides when a step is complete.
+//! Records a switch in the state topic: its start, each step, and the point at which its topics
+//! stop mirroring. Each step is a compare-and-set, so a switch cannot both complete and be aborted.
+//! The caller decides when a step is complete.
 
 use std::sync::Arc;
 

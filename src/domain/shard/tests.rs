@@ -1,5 +1,5 @@
-//! Tests of `Shard` and `Draft`, the content of a state topic partition and its pending changes.
-//! Requests must produce the right records, and rereading the log must reproduce the same state.
+//! Tests of `Shard` and `Draft`. Requests must produce the right records, and rereading the log
+//! must reproduce the same state.
 
 #![cfg(test)]
 

@@ -1,10 +1,6 @@
 //! Changes a mirrored topic's record in the state topic: its desired state (start, stop, pause,
 //! resume), its topic ids, the configs to restore when mirroring stops, and the progress of a
-//! repair. The methods extend `Draft`, the pending changes to a state topic partition.
-//!
-//! To *stop* a topic is to end its mirroring and make it writable. A *repair* truncates or
-//! recreates a diverged destination topic, after saving the records that exist only there to a
-//! *rescue topic*.
+//! repair.
 
 use std::sync::Arc;
 
@@ -59,9 +55,9 @@ impl Draft<'_> {
 
         self.update_topic(mirror, topic, |new| {
             new.desired = desired;
-            // A start begins a new period of mirroring. So the number of the last period (`turn`)
-            // and the announcement that a new one will begin (`claim`) are cleared. A mirror that
-            // has a reverse mirror then numbers the new period in `start_turn`.
+            // A start begins a new turn. So the number of the last period (`turn`) and the claim of
+            // a new one are cleared. A mirror that has a reverse mirror then numbers the new period
+            // in `start_turn`.
             if change == TopicChange::Start {
                 new.turn = 0;
                 new.claim = None;

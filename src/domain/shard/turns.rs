@@ -1,7 +1,6 @@
-//! A *pair* is two mirrors in opposite directions. They take *turns*: only one of them mirrors a
-//! topic at a time. Before it starts, a mirror announces that with a *claim* in the topic's state
-//! record, and then either confirms or withdraws the claim. This file writes those records to the
-//! state topic. `failback::planner` decides whose turn it is.
+//! Writes claims and turns to the state topic. Before it starts a turn, a mirror stores a claim in
+//! the topic's state record, and then either confirms or withdraws it. `failback::planner` decides
+//! whose turn it is.
 
 use std::sync::Arc;
 

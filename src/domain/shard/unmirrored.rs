@@ -1,7 +1,5 @@
-//! A topic becomes *unmirrored* if it is deleted or recreated on the source, or no longer selected.
-//! Its copy on the destination is kept for the time being. This file writes and removes the small
-//! state topic records (*notes*) that say so, and that describe the kept copy. `topics::unmirrored`
-//! decides which topics these are.
+//! Writes and removes the notes that say that a topic is unmirrored, and that describe its kept
+//! copy. `topics::unmirrored` decides which topics these are.
 
 use std::sync::Arc;
 

@@ -1,10 +1,9 @@
-//! Tracks write fences, the ACLs that stop producers from writing to the standby, in the topics'
-//! records in the state topic.
+//! Tracks write fences in the topics' state records.
 //!
 //! A switch fences its source with an ACL that denies Write to all users. That cluster is the
 //! destination of the reverse mirror, which then keeps the ACL as its own, or replaces it with ACLs
 //! for individual principals. ACLs are recorded before they are created, so that they are all
-//! removed when a later switch or failover *stops* the topic, which makes it writable.
+//! removed when a later switch or failover stops the topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
-//! A *pair* is two mirrors in opposite directions. This file has the state topic record in which
-//! each site of a pair stores its last switch or failover command, and the last one it accepted
-//! from the other site. `failback::direction` compares both records to find the active cluster. A
-//! *turn* is one period of mirroring a topic in one direction.
+//! The command record, in which each site of a pair stores its last switch or failover, and the
+//! last one that it accepted from the other site. `failback::direction` compares both records to
+//! find the active cluster.
 //!
 //! A failover must work without the other cluster. So each site writes only its own record, and no
 //! common counter orders the commands.

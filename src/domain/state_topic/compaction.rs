@@ -1,7 +1,7 @@
-//! The state topic record (*note*) that remembers that a topic is or was compacted, because its log
-//! keeps the missing offsets after `cleanup.policy` changes. The note is *open* while the topic is
-//! compacted, and is *closed* with the end offsets at the change. `records::compaction` uses it
-//! when logs are compared.
+//! The note that remembers that a topic is or was compacted, because its log keeps the missing
+//! offsets after `cleanup.policy` changes. The note is *open* while the topic is compacted, and is
+//! *closed* with the end offsets at the change. `records::compaction` uses it when logs are
+//! compared.
 
 use super::group_records::OffsetsByPartition;
 use super::short_id::ShortId;

@@ -1,6 +1,4 @@
-//! The state of an *early rescue*. A repair removes the records that exist only on a diverged
-//! standby. While it waits for approval, truemirror already saves those records to a separate
-//! *rescue topic*. The state topic stores the progress and size of that copy.
+//! The state of an early rescue: its progress and its size, as the state topic stores them.
 //!
 //! The standby may turn out to be the cluster that clients use, in which case no repair runs and
 //! the saved records stay in their topic. `truemirror replay`, which sends a rescue topic to the

@@ -1,6 +1,5 @@
-//! The *finished* topics: those whose mirroring `truemirror finish` has ended after a migration,
-//! each with the cluster that stays active. This is stored in the state topic as small records
-//! (*notes*), one per topic and one for a whole mirror.
+//! The finished topics, each with the cluster that stays active. They are stored as notes, one per
+//! topic and one for a whole mirror.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

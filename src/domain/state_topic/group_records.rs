@@ -1,7 +1,7 @@
-//! The state topic records that say which consumer offsets and group configs on the destination
-//! were written by truemirror. Offset sync may move a group backwards only from an offset that is
-//! stored here, so it never undoes the progress of a real consumer. Offsets that were committed
-//! before mirroring into a topic last began are *inherited*, and may be replaced too.
+//! The state records that say which consumer offsets and group configs on the destination were
+//! written by truemirror. Offset sync may move a group backwards only from an offset that is stored
+//! here, so it never undoes the progress of a real consumer. Offsets that were committed before
+//! mirroring into a topic last began are *inherited*, and may be replaced too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

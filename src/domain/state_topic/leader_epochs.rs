@@ -1,7 +1,6 @@
-//! The state that `stop --raise-epochs` keeps in a topic's record in the state topic. A *stop* ends
-//! the mirroring of a topic and makes it writable. That option first raises the destination's
-//! leader epochs above the source's through leader elections, so that running consumers can move
-//! over. `domain::failover::epochs` plans the elections.
+//! The state that `stop --raise-epochs` keeps in a topic's record in the state topic. That option
+//! first raises the destination's leader epochs above the source's through leader elections, so
+//! that running consumers can move over. `domain::failover::epochs` plans the elections.
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
-//! The types of the records in `__mirror_state`, the compacted internal topic in which truemirror
-//! keeps all of its state. The `wire` crate encodes them, and `shard` decides which records a
-//! request writes.
+//! The types of the records in the state topic. The `wire` crate encodes them, and `shard` decides
+//! which records a request writes.
 
 pub mod beginning;
 pub mod commands;

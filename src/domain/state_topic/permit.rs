@@ -1,6 +1,5 @@
-//! A repair truncates or recreates a standby topic to remove the records that exist only there. A
-//! *permit* is the stored approval for that, limited to given end offsets. It is granted by an
-//! operator or by a failover. [`gate`](crate::gate) decides whether a repair may run.
+//! The permit of a repair, as the state topic stores it. It is granted by an operator or by a
+//! failover. [`gate`](crate::gate) decides whether a repair may run.
 
 use super::group_records::OffsetsByPartition;
 use super::log_offsets::LogOffsets;

@@ -1,6 +1,5 @@
-//! Any record of the state topic: the state of a mirror, topic or partition, a *note* with an
-//! additional fact about a topic, or the last switch and failover *commands* of a site. A *shard*
-//! is the in-memory content of one state topic partition.
+//! Any record of the state topic: the state of a mirror, topic or partition, a note, or the command
+//! record of a site.
 
 use super::commands::{Commands, CommandsKey};
 use super::notes::{Note, NoteKey};

@@ -1,7 +1,7 @@
-//! A mirrored partition can be larger than its original, because of the placeholder records
-//! (*fillers*) at its empty offsets. So a switch or failover may raise `retention.bytes`, and
-//! records that in the state topic. [`topics::size_limit`](crate::topics::size_limit) calculates
-//! the value. The same record says if the undo of a deletion has left `retention.ms` unlimited.
+//! A copy can be larger than its original, because of its fillers. So a switch or failover may
+//! raise `retention.bytes`, and records that in the state topic.
+//! [`topics::size_limit`](crate::topics::size_limit) calculates the value. The same record says if
+//! the undo of a deletion has left `retention.ms` unlimited.
 
 use super::config_mismatch::ConfigMismatch;
 use super::log_offsets::LogOffsets;

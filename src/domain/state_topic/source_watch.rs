@@ -1,6 +1,6 @@
-//! A switch or failover *stops* a topic: its mirroring ends, and clients move to the destination.
-//! truemirror then *watches* the old source for *late writes*: records from producers that have not
-//! moved. This file has the results as the state topic stores them, and the texts of the alert.
+//! After a stop, the *source watch* checks the old source for late writes, which come from
+//! producers that have not moved. This file has the results as the state topic stores them, and the
+//! texts of the alert.
 
 use std::fmt;
 use std::sync::Arc;

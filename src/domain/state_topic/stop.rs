@@ -1,6 +1,5 @@
-//! A *stop* ends the mirroring of a topic and makes it writable, as in a failover. Its record in
-//! the state topic says whether it still waits for the source and, once it is complete, how many
-//! records each partition may be missing.
+//! The state record of a stop. It says whether the stop still waits for the source and, once it is
+//! complete, how many records each partition may be missing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -64,7 +63,7 @@ pub struct StoppedPartition {
     /// The source's high watermark when it was last read, during the stop or at its end.
     pub source_end_offset: Option<i64>,
     /// The source's last stable offset before the stop. `None` if, during the stop, the source did
-    /// not respond to the process that mirrored the partition.
+    /// not respond to the partition's owner.
     pub decided_end: Option<i64>,
     /// The lower and upper bounds of the number of records that are missing from the copy.
     pub least_records: i64,

@@ -1,6 +1,5 @@
-//! The state topic record of a switch, the planned move of topics to the standby: its topics, its
-//! options, its current step and the time each step took. Any process can continue a switch from
-//! this record.
+//! The state record of a switch: its topics, its options, its current step and the time each step
+//! took. Any process can continue a switch from this record.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +100,7 @@ pub struct SwitchOptions {
     pub names: Vec<Arc<str>>,
     /// Regular expressions that match the whole names of more topics.
     pub patterns: Vec<Arc<str>>,
-    /// The switch denies writes at the source with an ACL (a *write fence*).
+    /// The switch sets a write fence on the source.
     pub fence: bool,
     /// The switch raises the destination's leader epochs above the source's.
     pub raise_epochs: bool,

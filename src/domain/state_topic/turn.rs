@@ -1,5 +1,4 @@
-//! A *turn* is one period during which a partition is mirrored in one direction, from a start to a
-//! switch or failover. The state topic records the offsets of the last turn, from which
+//! The offsets of a partition's last turn, as the state topic stores them. From these,
 //! [`history`](crate::failback::history) works out which records both logs share at a failback.
 
 use crate::types::{LeaderEpoch, TopicId};

@@ -1,10 +1,10 @@
-//! The state topic records about *unmirrored* topics: those that were deleted or recreated on the
-//! active cluster, are no longer selected, or were ended by `truemirror finish`. Their copy on the
-//! standby is kept at first, and its *outlook* says whether it will expire, be replaced or stay.
-//! `topics::unmirrored` and `topics::kept_copy` make these decisions.
+//! The state records about *unmirrored* topics: those that were deleted or recreated on the active
+//! cluster, are no longer selected, or were ended by `truemirror finish`. Their copy on the standby
+//! is kept at first, and has an outlook. `topics::unmirrored` and `topics::kept_copy` make these
+//! decisions.
 //!
-//! To *replace* a copy is to save its records to a separate *rescue topic*, and then mirror the
-//! recreated topic in its place.
+//! To *replace* a copy is to save its records to a rescue topic, and then mirror the recreated
+//! topic in its place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,10 +1,8 @@
 //! The keys and values of the main records in the state topic: mirrors, topics, partitions, copied
-//! ACLs, and the truemirror process that writes each state topic partition (its *coordinator*). The
-//! `wire` crate encodes them.
+//! ACLs, and the coordinator of each state topic partition. The `wire` crate encodes them.
 //!
-//! While a topic is mirrored, truemirror overrides some of its configs on the destination. A
-//! *stop*, as in a switch or failover, ends the mirroring, restores those configs and makes the
-//! topic writable. A *turn* is one period of mirroring a topic in one direction.
+//! While a topic is mirrored, truemirror holds some of its configs on the destination. The topic's
+//! record has the values that a stop restores.
 //!
 //! The state topic is compacted, so keys include the topic and the partition. With KIP-1279's own
 //! key, the name of the mirror, compaction would keep only one partition per mirror.
@@ -202,8 +200,8 @@ pub struct PartitionValue {
     pub divergence: Option<Divergence>,
     /// Certain and possible data loss of the copy, until an operator acknowledges it.
     pub doubts: DataLoss,
-    /// Whether the log may hold placeholder records that consumers can see. truemirror writes those
-    /// at empty offsets, and has them removed afterwards.
+    /// Whether the log may hold fillers that consumers can see. truemirror writes those at empty
+    /// offsets, and has them removed afterwards.
     pub fill_stage: FillStage,
 }
 
@@ -372,8 +370,8 @@ pub struct TopicValue {
     pub stopped_with_all: bool,
 }
 
-/// The *write fences* of a topic: ACLs that deny Write on the cluster that the clients have left in
-/// a switch. A fence has a random id, which is never 0.
+/// The write fences of a topic, on the cluster that the clients have left in a switch. A fence has
+/// a random id, which is never 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteFences {
     /// The id of the fence that the mirror has set at its source, or is about to set.
@@ -587,8 +585,8 @@ pub enum StateValue {
 }
 
 impl StateValue {
-    /// The version of the value (its *state epoch*), if it has one. A record with a smaller state
-    /// epoch than another of its key is out of date.
+    /// The state epoch of the value, if it has one. A record with a smaller state epoch than
+    /// another of its key is out of date.
     pub fn state_epoch(&self) -> Option<i32> {
         match self {
             Self::Coordinator(_)

@@ -1,5 +1,5 @@
-//! Decides which ACLs and quotas a mirror may change: its *scope*. Clusters are shared, so the
-//! scope follows the selected topics, and leaves the access to all other topics alone.
+//! Decides the scope of a mirror. Clusters are shared, so the scope follows the selected topics,
+//! and leaves the access to all other topics alone.
 //!
 //! A *wide* ACL has a prefix or `*` as its resource name. *Other topics* are the topics of the
 //! destination that the mirror does not mirror.

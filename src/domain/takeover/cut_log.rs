@@ -1,5 +1,5 @@
 //! Kafka has no API to truncate the end of a log, but a follower truncates to match its leader. So
-//! in a *takeover*, truemirror briefly becomes the partition's leader and presents a log that ends
+//! in a takeover, truemirror briefly becomes the partition's leader and presents a log that ends
 //! earlier than the real brokers' logs. This file computes its responses to their Fetch requests.
 //! It holds no records.
 //!

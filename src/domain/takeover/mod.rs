@@ -1,7 +1,7 @@
-//! The decisions of a *takeover*. Some changes to a log are possible only for its leader:
-//! truncating it, or skipping offsets. So truemirror registers as a broker, becomes the partition's
-//! leader for a moment, serves the new log to the real brokers, and hands the partition back. The
-//! `takeover` crate talks to the brokers.
+//! The decisions of a takeover. Some changes to a log are possible only for its leader: truncating
+//! it, or skipping offsets. So truemirror registers as a broker, becomes the partition's leader for
+//! a moment, serves the new log to the real brokers, and hands the partition back. The `takeover`
+//! crate talks to the brokers.
 //!
 //! ```text
 //! fenced:    add truemirror as the first replica

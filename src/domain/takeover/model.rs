@@ -1,8 +1,7 @@
-//! Tests a *takeover*, in which truemirror briefly leads a partition to truncate or extend its log,
-//! against a model of a cluster over many random schedules. The real brokers must always get the
-//! partition back. After a truncation, all logs must end at the target, and none may lose a record
-//! below it. When truemirror skips offsets (a *jump*) or serves records, each replica must always
-//! be a prefix of the source, and have all of it in the end.
+//! Tests a takeover against a model of a cluster over many random schedules. The real brokers must
+//! always get the partition back. After a truncation, all logs must end at the target, and none may
+//! lose a record below it. When truemirror jumps over offsets or serves records, each replica must
+//! always match the source's log as far as it reaches, and have all of that log in the end.
 //!
 //! The model has a controller with pending reassignments, fencing and elections, delayed metadata,
 //! lost responses, slow followers with Kafka's truncation rules, a process that is killed at any

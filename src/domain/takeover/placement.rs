@@ -1,7 +1,6 @@
-//! During a *takeover*, truemirror briefly registers as a broker, to lead a partition and change
-//! its log. Meanwhile the controller could place new partitions of other topics on it. This file
-//! makes that unlikely, recognizes such *stray* partitions, and chooses real brokers for them. The
-//! caller sends the requests.
+//! During a takeover, truemirror is registered as a broker, so the controller could place new
+//! partitions of other topics on it. This file makes that unlikely, recognizes such *stray*
+//! partitions, and chooses real brokers for them. The caller sends the requests.
 //!
 //! The controller (`StripedReplicaPlacer`) takes one broker of each rack in turn, and the fenced
 //! brokers of a rack after its unfenced brokers. The first replica is never fenced. Only a

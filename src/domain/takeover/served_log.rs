@@ -7,7 +7,8 @@
 //! for any later log start offset. So nothing is served until all followers have fetched at the
 //! expected offset, the log end that was compared with the source beforehand. This condition is the
 //! *gate*. After that, a follower is served only at offsets to which this log has brought it. All
-//! followers receive the same chunks, so each replica is always a prefix of the longest one.
+//! followers receive the same chunks, so each replica always matches the longest one as far as it
+//! reaches.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

@@ -1,6 +1,6 @@
-//! Chooses the next step of a *takeover*, in which truemirror joins a partition's replicas as a
-//! broker, becomes its leader to change the log, and hands it back to the real brokers. The step
-//! depends only on the current replicas and ISR, so it is also right after a crash.
+//! Chooses the next step of a takeover: joining a partition's replicas, leading it, or handing it
+//! back to the real brokers. The step depends only on the current replicas and ISR, so it is also
+//! right after a crash.
 
 use thiserror::Error;
 

@@ -1,7 +1,6 @@
 //! Slows down catch-up so that the other clients of a destination broker keep their latency. It
-//! sizes and paces the Produce requests on one connection to the broker. Only the *backlog*, the
-//! records of lagging partitions, is slowed down. Times are passed in as durations since any fixed
-//! moment.
+//! sizes and paces the Produce requests on one connection to the broker. Only the backlog is slowed
+//! down. Times are passed in as durations since any fixed moment.
 //!
 //! A *probe* is a request that costs the broker nothing. Its response is late only if the broker's
 //! threads or cores are busy, and then all other clients wait too. Late probes raise a score (the

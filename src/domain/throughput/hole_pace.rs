@@ -1,8 +1,7 @@
 //! Detects a partition that lags because its source commits transactions faster than the
-//! destination can accept them. Each transaction marker of the source leaves a *hole*, an offset
-//! without a record to mirror. To keep offsets identical, truemirror writes a control record there.
-//! So a transaction costs two sequential requests: one for its records, and one for the hole. This
-//! file measures both rates, and words the diagnosis.
+//! destination can accept them. Each marker of the source leaves a hole, which truemirror fills
+//! with a control record. So a transaction costs two sequential requests: one for its records, and
+//! one for the hole. This file measures both rates, and words the diagnosis.
 
 use std::time::Duration;
 

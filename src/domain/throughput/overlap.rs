@@ -1,10 +1,10 @@
-//! Each transaction marker of the source leaves a *hole*, an offset without a record to mirror. To
-//! keep offsets identical, truemirror writes a control record there. Normally it waits for the
-//! destination's followers to replicate the log both before and after that.
+//! Decides when a partition overlaps its appends. Each marker of the source leaves a hole, which
+//! truemirror fills with a control record. Normally it waits for the destination's followers to
+//! replicate the log both before and after that.
 //!
-//! In an *overlap* it skips both waits. That carries a small risk: after leader changes, a request
-//! could land at the wrong offset. So this file enables it only while a partition is lagging
-//! because of those waits.
+//! An overlap skips both waits. That carries a small risk: after leader changes, a request could
+//! land at the wrong offset. So this file enables it only while a partition is lagging because of
+//! those waits.
 
 use std::time::Duration;
 

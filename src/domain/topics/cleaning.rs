@@ -1,7 +1,6 @@
-//! The temporary topic configs for a *bulk fill*. To keep offsets identical in a compacted topic,
-//! truemirror writes placeholder records (*fillers*) at the offsets that compaction has removed on
-//! the source, and lets the log cleaner remove them. The stages need different configs: `Filling`
-//! turns compaction off, `Closing` rolls the segment, and `Cleaning` makes the cleaner run.
+//! The temporary topic configs for a bulk fill of a compacted topic, whose fillers the log cleaner
+//! removes. The stages need different configs: `Filling` turns compaction off, `Closing` rolls the
+//! segment, and `Cleaning` makes the cleaner run.
 //!
 //! The original values (`restored` in this file) are added to the topic's record in the state topic
 //! before the first change, and removed after the last. So that state record alone shows whether

@@ -1,9 +1,8 @@
 //! The decisions of the topic config sync: which configs to change on the destination, and when to
 //! retry a change that was rejected or had no effect. The caller sends the requests.
 //!
-//! *Held* configs are overrides that truemirror sets while a topic is mirrored, such as unlimited
-//! retention. `stop` (a switch or failover) restores their real values. A topic's *own* values are
-//! those that are set on the topic itself, and not inherited from the broker.
+//! A stop restores the real values of the held configs. A topic's *own* values are those that are
+//! set on the topic itself, and not inherited from the broker.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! Decides when to delete the entries that truemirror keeps about a topic in its state topic (its
-//! *state records*), because the topic is gone. They belong to a source and a destination topic ID,
-//! not to a name, so they must not be applied to a recreated topic.
+//! Decides when to delete the state records of a topic, because the topic is gone. They belong to a
+//! source and a destination topic ID, not to a name, so they must not be applied to a recreated
+//! topic.
 
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::unmirrored::Unmirrored;
@@ -16,7 +16,7 @@ pub fn is_gone(known: TopicId, listed: Option<TopicId>) -> bool {
 
 /// Returns true if the state records of a topic must be deleted. `source` and `destination` are the
 /// IDs that the clusters list under the name. The outer `None` of `source` means that the source is
-/// unreachable. `has_pair` is true if a second mirror is configured in the opposite direction.
+/// unreachable. `has_pair` is true if the mirror is part of a pair.
 ///
 /// State records are deleted only if their destination topic is gone. They hold the original values
 /// of the configs that truemirror overrides on that topic, and say how far it was mirrored, so they
@@ -47,8 +47,7 @@ pub fn has_ended(
 
 /// For a topic that is no longer mirrored, returns true if the copy that was kept on the
 /// destination is gone. Its state records must then be deleted too, whatever the source has.
-/// Without a mirror in the opposite direction (`has_pair`), they are kept while another topic has
-/// the name, as in [`has_ended`].
+/// Without a pair, they are kept while another topic has the name, as in [`has_ended`].
 pub fn is_kept_copy_gone(note: &Unmirrored, destination: Option<TopicId>, has_pair: bool) -> bool {
     destination.is_none() || (has_pair && is_gone(note.ids.destination, destination))
 }

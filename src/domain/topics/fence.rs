@@ -1,4 +1,4 @@
-//! The rules that all *fences* of a standby share. A fence is a set of *denials*: ACLs that deny one
+//! The rules that all fences of a standby share. A fence is a set of *denials*: ACLs that deny one
 //! principal, or all users, Write or Read on one mirrored topic. The kinds of fence differ only in
 //! whom they deny. This file decides which ACLs to create and to remove.
 //!

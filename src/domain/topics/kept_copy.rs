@@ -1,7 +1,7 @@
-//! Decides what happens to the mirrored copy of a topic that was deleted or recreated on the
-//! source. The copy of a deleted topic expires after `mirror.policy.keep_deleted`, and that of a
-//! recreated topic is replaced automatically, unless something suggests that it is still needed.
-//! The result is the copy's *outlook*.
+//! Decides what happens to the kept copy of a topic that was deleted or recreated on the source.
+//! The copy of a deleted topic expires after `mirror.policy.keep_deleted`, and that of a recreated
+//! topic is replaced automatically, unless something suggests that it is still needed. The result
+//! is the copy's outlook.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::state_topic::retention::Retention;
 use crate::state_topic::unmirrored::{Consumption, Contents, KeepReason, KeptCopy, Outlook};
 
 /// A copy of more GiB than this is replaced only on an operator's command. Its records are first
-/// saved to another topic (a *rescue*), which doubles its size on the brokers' disks.
+/// saved to a rescue topic, which doubles its size on the brokers' disks.
 pub const REPLACED_GIB: u64 = 1;
 
 /// The maximum number of consumer offsets that are remembered from the time of the deletion. Any
@@ -42,7 +42,7 @@ pub enum DestinationUse {
 pub struct MirrorWideFacts {
     /// `mirror.policy.keep_deleted`. Without it, no copy is removed automatically.
     pub keep_deleted: Option<Duration>,
-    /// `mirror.policy.rescue`: whether records are saved to another topic before they are removed.
+    /// `mirror.policy.rescue`: whether records are saved to a rescue topic before they are removed.
     pub rescues: bool,
     /// The evidence that the source still has other topics, and so has not been wiped as a whole.
     pub survivor: Survivor,

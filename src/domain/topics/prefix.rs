@@ -1,6 +1,5 @@
-//! Translates topic names for a mirror with `mirror.topics.prefix`, between the source topic (the
-//! *original*) and its prefixed destination topic (the *copy*). It also detects names that have
-//! been through a cycle of mirrors.
+//! Translates topic names for a mirror with `mirror.topics.prefix`, between the original and its
+//! prefixed copy. It also detects names that have been through a cycle of mirrors.
 
 use std::sync::Arc;
 
@@ -37,8 +36,7 @@ impl TopicPrefix {
         &self.text
     }
 
-    /// Returns the name of the internal topic in which truemirror stores its state. It never gets a
-    /// prefix.
+    /// Returns the name of the state topic. It never gets a prefix.
     pub fn state_topic(&self) -> &str {
         &self.state_topic
     }

@@ -6,9 +6,8 @@ use std::ops::RangeInclusive;
 /// The replication factor of a request that leaves the choice to the brokers.
 pub const BROKER_DEFAULT: i16 = -1;
 
-/// The replication requirements of a topic that truemirror creates: a mirrored topic, a topic that
-/// saves diverged records, or the journal that tracks which of those were sent to the active
-/// cluster.
+/// The replication requirements of a topic that truemirror creates: a mirrored topic, a rescue
+/// topic, or the replay journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replication {
     /// `mirror.topics.replication_factor`, or [`BROKER_DEFAULT`].

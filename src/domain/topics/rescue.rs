@@ -1,6 +1,5 @@
-//! Names for rescue topics and their record headers. Before truemirror deletes or truncates a
-//! diverged topic, it saves the records that only the destination has in a *rescue topic*, named
-//! like `orders.diverged.20261222T101500Z`. A *replay* later sends them to the active cluster.
+//! Names for rescue topics, such as `orders.diverged.20261222T101500Z`, and for their record
+//! headers.
 
 use std::sync::Arc;
 

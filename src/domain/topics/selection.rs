@@ -42,8 +42,7 @@ pub enum TopicSelection {
     /// Selected, unless the source's state topic turns out to show that the topic was mirrored from
     /// the destination.
     OriginUnknown,
-    /// An internal topic, a topic in which truemirror has saved diverged records, or the temporary
-    /// topic of `truemirror drill`.
+    /// An internal topic, a rescue topic, or the temporary topic of `truemirror drill`.
     NeverMirrored,
     /// `mirror.topics` does not select the topic.
     NotConfigured,

@@ -1,9 +1,8 @@
-//! Calculates the `retention.bytes` for a mirrored topic (the *copy*) that takes more space than
-//! its source topic (the *original*).
+//! Calculates the `retention.bytes` for a copy that takes more space than its original.
 //!
-//! To keep offsets identical, a copy has a placeholder record (a *filler*) at each offset without a
-//! record. An aborted or compacted record can take far less space than its filler, so the
-//! original's limit would make the brokers delete records that the original keeps.
+//! To keep offsets identical, a copy has a filler in each hole. An aborted or compacted record can
+//! take far less space than its filler, so the original's limit would make the brokers delete
+//! records that the original keeps.
 
 pub const RETENTION_BYTES: &str = "retention.bytes";
 

@@ -1,12 +1,11 @@
-//! The *write fence* of a switch: an ACL that denies all users Write on a source topic, so that
+//! The write fence of a switch: an ACL that denies all users Write on a source topic, so that
 //! producers cannot write to the old cluster. This file decides when the fence stays, and how the
 //! reverse mirror takes it over. That mirror must write to the topic itself, so it denies each
 //! producer by name instead.
 //!
-//! Each fence has a random ID, which is stored in the topic's *state record* in truemirror's state
-//! topic. The mirror that takes a fence over stores this ID too, and the mirror that set the fence
-//! then drops it. So exactly one mirror removes the ACL, and no mirror mistakes the fence of a
-//! later switch for an earlier one.
+//! Each fence has a random ID, which is stored in the topic's state record. The mirror that takes a
+//! fence over stores this ID too, and the mirror that set the fence then drops it. So exactly one
+//! mirror removes the ACL, and no mirror mistakes the fence of a later switch for an earlier one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

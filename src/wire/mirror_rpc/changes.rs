@@ -233,8 +233,7 @@ topic_call! {
     "RecoverMirrorTopics" key 106:
     RecoverMirrorTopicsRequest<MirrorTopicName> => RecoverMirrorTopicsResponse
     tagged {
-        /// Ours: true if another process has forwarded the request to the process that coordinates
-        /// the mirror.
+        /// Ours: true if another process has forwarded the request to the coordinator.
         1050 => forwarded: bool [0..],
     }
 }

@@ -35,7 +35,7 @@ pub enum OperatorAction {
     /// A planned move of the clients to the standby cluster.
     Switch,
     Failover,
-    /// `truemirror finish`, which ends mirroring permanently.
+    /// `truemirror finish`.
     Finish,
     /// The second request of `failover --abandon-source`, which ends the wait for the source's last
     /// records.

@@ -31,7 +31,7 @@ pub fn typed_name(client_id: &str) -> Option<&str> {
 pub enum CommandResult {
     /// The change is stored, and the partitions will apply it.
     Accepted,
-    /// A planned switch has started, and continues in the process that coordinates the mirror.
+    /// A planned switch has started, and continues in the coordinator.
     Begun,
     AlreadyRunning,
     Done,

@@ -1,7 +1,6 @@
-//! truemirror's own requests for moving clients to the standby cluster. A *switch* is a planned
-//! move. A *stop* ends the mirroring of a topic and makes it writable, as in a failover. The
-//! requests start a switch, end the wait for an unreachable source, and query the results of stops,
-//! the progress of partitions, and affected applications.
+//! truemirror's own requests for moving clients to the standby cluster. The requests start a
+//! switch, end the wait for an unreachable source, and query the results of stops, the progress of
+//! partitions, and affected applications.
 //!
 //! They are separate from the requests of KIP-1279, which stay unchanged, so that an older version
 //! of the command still gets the checks that it had.
@@ -131,8 +130,8 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Requests what only the process that mirrors a partition knows: how far behind the copy is,
-    /// and how it was stopped.
+    /// Requests the observations of partitions: how far behind each copy is, and how it was
+    /// stopped.
     pub struct DescribeCopiesRequest {
         mirror_name: Arc<str> [0..],
         /// True if another process has forwarded the request. The receiver then answers only for
@@ -161,7 +160,7 @@ wire_struct! {
         partition_index: i32 [0..],
         /// Milliseconds since the copy last had every offset of its source, or -1.
         age_ms: i64 [0..],
-        /// One entry if the process that mirrors the partition has stopped it, else none.
+        /// One entry if the owner of the partition has stopped it, else none.
         stop: Vec<StoppedPartitionFields> [0..],
     }
     tagged {
@@ -215,8 +214,8 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Requests evidence (*signs*), on a mirror's destination, of applications that store their
-    /// position outside Kafka.
+    /// Requests signs, on a mirror's destination, of applications that store their position outside
+    /// Kafka.
     pub struct DescribeSignsRequest {
         mirror_name: Arc<str> [0..],
     }

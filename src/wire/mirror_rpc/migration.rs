@@ -17,8 +17,7 @@ wire_api! {
 
 wire_struct! {
     pub struct DescribeApplicationsRequest {
-        /// The names of mirrors, or of pairs (two mirrors in opposite directions); an empty list
-        /// means all mirrors.
+        /// The names of mirrors, or of pairs; an empty list means all mirrors.
         mirror_names: Vec<Arc<str>> [0..],
     }
 }
@@ -45,8 +44,7 @@ wire_struct! {
         /// Regular expressions for whole topic names.
         patterns: Vec<Arc<str>> [0..],
         dry_run: bool [0..],
-        /// True if another process has forwarded the request to the process that coordinates the
-        /// mirror.
+        /// True if another process has forwarded the request to the coordinator.
         is_forwarded: bool [0..],
     }
 }

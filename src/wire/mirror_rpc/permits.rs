@@ -1,6 +1,5 @@
 //! The PermitRepairs request, truemirror's own, with which an operator's command approves the
-//! repairs that it has previewed. A *repair* removes records from a standby topic that has
-//! diverged, and a *permit* approves this up to given end offsets.
+//! repairs that it has previewed.
 //!
 //! The command asks for the end offsets before its preview, and sends them back once the operator
 //! has confirmed. So a permit never covers a record that arrived after the preview.
@@ -25,8 +24,7 @@ wire_struct! {
         described_topics: Vec<Arc<str>> [0..],
         /// The permits to store.
         permits: Vec<TopicLogEnds> [0..],
-        /// True if another process has forwarded the request to the process that coordinates the
-        /// mirror.
+        /// True if another process has forwarded the request to the coordinator.
         forwarded: bool [0..],
     }
 }

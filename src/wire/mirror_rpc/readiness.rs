@@ -1,6 +1,6 @@
 //! The DescribeReadiness request, truemirror's own, which asks a process whether its mirrors are
-//! ready for a switch, the planned move of clients to the standby cluster. `truemirror status`
-//! shows the result. The report is JSON, which this file treats as opaque bytes.
+//! ready for a switch. `truemirror status` shows the result. The report is JSON, which this file
+//! treats as opaque bytes.
 
 use std::sync::Arc;
 
@@ -16,8 +16,7 @@ wire_api! {
 
 wire_struct! {
     pub struct DescribeReadinessRequest {
-        /// The names of mirrors, or of pairs (two mirrors in opposite directions); an empty list
-        /// means all mirrors.
+        /// The names of mirrors, or of pairs; an empty list means all mirrors.
         mirror_names: Vec<Arc<str>> [0..],
         /// How much the report includes. 0: only names and active topics. 1: also whether the
         /// clusters are reachable. 2: also the problems found. 3: also the lag.

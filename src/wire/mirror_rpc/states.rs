@@ -1,7 +1,6 @@
-//! The ReadMirrorStates and WriteMirrorStates messages of KIP-1279. The process that mirrors a
-//! partition (its owner) sends them to the process that stores the partition's state (its
-//! coordinator). They follow the schemas on the KIP's page (June 2026) field by field. Fields
-//! marked "Ours" are truemirror extensions, with tags from 1000 on.
+//! The ReadMirrorStates and WriteMirrorStates messages of KIP-1279. The owner of a partition sends
+//! them to its coordinator. They follow the schemas on the KIP's page (June 2026) field by field.
+//! Fields marked "Ours" are truemirror extensions, with tags from 1000 on.
 
 use std::sync::Arc;
 
@@ -112,16 +111,15 @@ wire_struct! {
         /// Ours: the first offset there that differs from the source; -1: only another partition
         /// differs.
         1007 => diverged_at: i64 [0..] = -1,
-        /// Ours: the first offset of a gap: records that the source removed before they were
-        /// copied; -1: none.
+        /// Ours: the first offset of a gap; -1: none.
         1008 => gap_from: i64 [0..] = -1,
         /// Ours: the end of the gap, exclusive.
         1009 => gap_end: i64 [0..] = -1,
         /// Ours: the copy of a compacted topic may have missed tombstones from this offset on; -1:
         /// none.
         1010 => uncertain_from: i64 [0..] = -1,
-        /// Ours: whether the log may hold the placeholder records that truemirror writes at empty
-        /// offsets, and how far their removal has come (a `FillStage`); 0: none.
+        /// Ours: whether the log may hold fillers, and how far their removal has come (a
+        /// `FillStage`); 0: none.
         1080 => fill_stage: i8 [0..],
     }
 }
@@ -185,19 +183,19 @@ wire_struct! {
         /// Ours: the first offset there that differs from the source; -1: only another partition
         /// differs.
         1007 => diverged_at: i64 [0..] = -1,
-        /// Ours: the first offset of a gap: records that the source removed before they were
-        /// mirrored; -1: none; -2: this field, `gap_end` and `uncertain_from` are unchanged.
+        /// Ours: the first offset of a gap; -1: none; -2: this field, `gap_end` and
+        /// `uncertain_from` are unchanged.
         1008 => gap_from: i64 [0..] = -2,
         /// Ours: the end of the gap, exclusive.
         1009 => gap_end: i64 [0..] = -1,
         /// Ours: the copy of a compacted topic may have missed tombstones from this offset on; -1:
         /// none.
         1010 => uncertain_from: i64 [0..] = -1,
-        /// Ours: which offsets the partition's current period of mirroring has copied; unchanged if
-        /// the value has no topic IDs.
+        /// Ours: which offsets the partition's current turn has copied; unchanged if the value has
+        /// no topic IDs.
         1011 => history: HistoryFields [0..],
-        /// Ours: whether the log may hold placeholder records, and how far their removal has come
-        /// (a `FillStage`); -1: unchanged.
+        /// Ours: whether the log may hold fillers, and how far their removal has come (a
+        /// `FillStage`); -1: unchanged.
         1080 => fill_stage: i8 [0..] = -1,
     }
 }

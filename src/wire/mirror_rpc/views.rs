@@ -85,8 +85,7 @@ wire_struct! {
         /// Ours: asks which records a command would remove at the destination. The answering
         /// process compares both clusters.
         1010 => removal_queries: Vec<RemovalQuery> [0..],
-        /// Ours: true if only the progress of each mirror's switch (a planned move of the clients
-        /// to the destination) is wanted.
+        /// Ours: true if only the progress of each mirror's switch is wanted.
         1020 => only_switch: bool [0..],
         /// Ours: also forecast the effect of a switch or failover with `--raise-epochs`.
         1060 => epoch_forecast: bool [0..],
@@ -168,8 +167,7 @@ wire_struct! {
         /// Ours: a description of the ACLs with which a switch has denied writes on the source,
         /// with the command that removes them; or null.
         1030 => write_fence: Option<Arc<str>> [0..],
-        /// Ours: which cluster is active, in words, if there is also a mirror in the opposite
-        /// direction.
+        /// Ours: which cluster is active, in words, if the mirror is part of a pair.
         1040 => pair_summary: Option<Arc<str>> [0..],
     }
 }
@@ -254,7 +252,7 @@ wire_struct! {
         1002 => source_log_start_offset: i64 [0..] = -1,
         /// Ours: milliseconds until the next retry, or -1.
         1003 => next_retry_ms: i64 [0..] = -1,
-        /// Ours: the process that mirrors the partition.
+        /// Ours: the partition's owner.
         1004 => sidecar: Option<Arc<str>> [0..],
         /// Ours: the version of the partition's stored state, which counts its changes, or -1.
         1005 => state_epoch: i32 [0..] = -1,

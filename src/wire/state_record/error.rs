@@ -1,5 +1,5 @@
-//! The errors of decoding a record of the state topic, in which truemirror stores its mirroring
-//! state. Most of them mean that a newer version wrote the record.
+//! The errors of decoding a record of the state topic. Most of them mean that a newer version wrote
+//! the record.
 
 use thiserror::Error;
 

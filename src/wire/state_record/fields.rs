@@ -1,8 +1,6 @@
-//! The stored format of the core records of the state topic, in which truemirror keeps its
-//! mirroring state: the number of each record type, and the fields of its key and value. The
-//! records describe a mirror, its topics and partitions, the ACLs that it has copied, and the
-//! coordinator (the process that writes a partition of the state topic). A *stop* ends the
-//! mirroring of a topic and makes it writable, in a failover or a planned switch.
+//! The stored format of the core records of the state topic: the number of each record type, and
+//! the fields of its key and value. The records describe a mirror, its topics and partitions, the
+//! ACLs that it has copied, and the coordinator.
 
 use std::sync::Arc;
 
@@ -147,17 +145,15 @@ wire_struct! {
         3 => diverged_topic_id: TopicId [0..],
         /// The first offset there that differs; -1: only another partition differs.
         4 => diverged_at: i64 [0..] = -1,
-        /// The first offset of a gap: records that the source removed before they were copied; -1:
-        /// none.
+        /// The first offset of a gap; -1: none.
         5 => gap_from: i64 [0..] = -1,
         /// The end of the gap, exclusive.
         6 => gap_end: i64 [0..] = -1,
         /// The copy of a compacted topic may have missed tombstones from this offset on; -1: none.
         7 => uncertain_from: i64 [0..] = -1,
-        /// Whether the log may hold the placeholder records that truemirror writes at empty
-        /// offsets. 0: no, 1: they are being written for expired offsets, 2: they are being written
-        /// for holes left by compaction, 3: their last segment must still be rolled, 4: the log
-        /// cleaner is removing them.
+        /// Whether the log may hold fillers. 0: no, 1: they are being written for expired offsets,
+        /// 2: they are being written for holes left by compaction, 3: their last segment must still
+        /// be rolled, 4: the log cleaner is removing them.
         80 => fill_stage: i8 [0..],
     }
 }
@@ -182,8 +178,7 @@ wire_struct! {
         0 => recreating: TopicId [0..],
         /// Whether truemirror created the ACL that denies all writes to the destination topic.
         1 => write_denied: bool [0..],
-        /// The id of the *write fence* that the mirror has set at its source: ACLs that deny Write
-        /// on the cluster that clients have left in a switch. 0: none.
+        /// The id of the write fence that the mirror has set at its source in a switch. 0: none.
         30 => fence_at_source: i64 [0..],
         /// The id of the last write fence that the reverse mirror had set at this mirror's
         /// destination, and that this mirror has taken over; 0: none.
@@ -265,7 +260,7 @@ wire_struct! {
         destination_topic_id: TopicId [0..],
     }
     tagged {
-        /// The last period of mirroring of each of its partitions.
+        /// The last turn of each of its partitions.
         0 => histories: Vec<PartitionHistoryFields> [0..],
     }
 }

@@ -1,6 +1,6 @@
-//! Encodes and decodes the key of a record in the state topic, where truemirror stores its
-//! mirroring state. A key is an int16 record type, followed by the names that identify the record,
-//! such as mirror, topic and partition. `fields` has the layouts.
+//! Encodes and decodes the key of a record in the state topic. A key is an int16 record type,
+//! followed by the names that identify the record, such as mirror, topic and partition. `fields`
+//! has the layouts.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Encodes and decodes the core records of the state topic, the compacted Kafka topic in which
-//! truemirror stores the state of its mirrors, topics and partitions. `domain` applies the records.
+//! Encodes and decodes the core records of the state topic: those of mirrors, topics and
+//! partitions. `domain` applies the records.
 //!
 //! As in Kafka's coordinator records, a key is an int16 type and fields in the classic layout. A
 //! value is an int16 version and fields in the flexible layout, whose tags allow later additions.

@@ -1,6 +1,6 @@
-//! Encodes and decodes the value of a record in the state topic, where truemirror stores its
-//! mirroring state. A value is an int16 version, followed by the fields of its record type. This
-//! file converts between the domain types and the layouts in `fields`.
+//! Encodes and decodes the value of a record in the state topic. A value is an int16 version,
+//! followed by the fields of its record type. This file converts between the domain types and the
+//! layouts in `fields`.
 
 use std::sync::Arc;
 

@@ -1,15 +1,13 @@
-//! Tests `AppendMachine`, which appends batches to a destination partition at their source offsets,
-//! against a model of a broker partition. It runs many random interleavings of events
-//! (*schedules*). The log must never differ from the source, unless the machine has reported a
-//! failure. The machine learns only what a real broker would report. A *hole* is a range of offsets
-//! with no records, which the machine fills with control batches (*fillers*).
+//! Tests `AppendMachine` against a model of a broker partition. It runs many random interleavings
+//! of events (*schedules*). The log must never differ from the source, unless the machine has
+//! reported a failure. The machine learns only what a real broker would report.
 //!
 //! The model covers the duplicate window of five batches per producer, unknown and expired
 //! producers, epochs, control batches without a sequence, retriable errors, too few in-sync
 //! replicas, elections that lose the tail above the high watermark (even unnoticed by the writer),
-//! lost connections, killed processes whose requests arrive late, two concurrent writers, an
-//! unrelated producer (*foreign writer*), and an advancing log start offset. Writers merge and
-//! split the source's batches at random.
+//! lost connections, killed processes whose requests arrive late, two concurrent writers, a foreign
+//! writer, and an advancing log start offset. Writers merge and split the source's batches at
+//! random.
 //!
 //! No schedule has these combinations:
 //! - holes with several writers, or with requests that arrive late after an election: fillers have
@@ -123,8 +121,7 @@ struct Faults {
     deletions: bool,
     /// At times the partition has fewer in-sync replicas than `min.insync.replicas`.
     shrinking_isr: bool,
-    /// Most holes are filled without waiting for replication (an *overlap*), and faults start with
-    /// the first such hole.
+    /// Most holes are filled in an overlap, and faults start with the first such hole.
     overlap: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Shows why mirroring a transaction waits for replication twice: before its records, and before
-//! the control batch (*filler*) that takes the offset of its marker. The tests search all event
-//! orders for a writer that skips one wait or both, so that its requests *overlap* with
-//! replication. They do not use the append machine.
+//! the filler that takes the offset of its marker. The tests search all event orders for a writer
+//! that skips one wait or both, so that its requests overlap with replication. They do not use the
+//! append machine.
 //!
 //! This writer knows more than a real one can: when it sends a request, it knows the leader's epoch
 //! and log end offset, and whether its last request was handled. So no extra read or timeout could

@@ -1,7 +1,6 @@
-//! Extends the randomized tests of `AppendMachine`, which appends batches at their source offsets,
-//! to *overlapped* fillers: control batches that fill empty offsets and are sent without waiting
-//! for replication. This file acts as the machine's caller, which learns their outcome from the
-//! leader's log end offset. The tests check that any damage is detected.
+//! Extends the randomized tests of `AppendMachine` to overlapped fillers. This file acts as the
+//! machine's driver, which learns their outcome from the leader's log end offset. The tests check
+//! that any damage is detected.
 
 use std::ops::Range;
 

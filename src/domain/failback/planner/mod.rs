@@ -1,22 +1,20 @@
-//! Decides for each topic of a pair (two mirrors in opposite directions) which cluster is active,
-//! what the mirror does next, and why. The daemon and the command-line tools all call [`plan`], a
-//! pure function, so they cannot disagree.
+//! Decides for each topic of a pair which cluster is active, what the mirror does next, and why.
+//! The daemon and the command-line tools all call [`plan`], a pure function, so they cannot
+//! disagree.
 //!
 //! The plan is made for one of the two mirrors. "This site" and `ours` are its destination, "the
-//! other site" and `theirs` its source, and `pair` in a name can also mean the reverse mirror. Each
-//! site keeps *state records* in its own state topic. A *command* is a switch or failover, which
-//! makes a site's cluster active. A *turn* is a period in which one mirror replicates a topic. It
-//! ends with a *stop*, which makes the copy writable.
+//! other site" and `theirs` its source, and `pair` in a name can also mean the reverse mirror.
+//! `failback/mod.rs` explains how the sites store and accept commands.
 //!
 //! # Why the actions are safe
 //!
-//! **Starting to mirror a topic.** The mirror first stores a *claim*, a state record that announces
-//! its intent. It then reads the other site's state topic to the end, and plans again. If both
-//! mirrors claim a topic concurrently, at least one sees the other's claim, so they never both
-//! mirror it. A command on the destination withdraws the claim.
+//! **Starting to mirror a topic.** The mirror first stores a claim. It then reads the other site's
+//! state topic to the end, and plans again. If both mirrors claim a topic concurrently, at least
+//! one sees the other's claim, so they never both mirror it. A command on the destination withdraws
+//! the claim.
 //!
-//! **Fencing a topic (denying writes with ACLs), truncating or deleting it** requires a
-//! [`Standby`], which only this file can create. It proves these facts:
+//! **Fencing, truncating or deleting a topic** requires a [`Standby`], which only this file can
+//! create. It proves these facts:
 //!
 //! - The mirror is replicating the topic. Any command that moves clients to the destination stops
 //!   the topic in the same append to the state topic, and the code that fences or removes checks

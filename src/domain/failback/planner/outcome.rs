@@ -1,9 +1,6 @@
 //! The result of planning for a pair, two mirrors in opposite directions: which cluster is active
 //! for each topic, what one of the mirrors does next, and why it waits. The parent module makes
 //! these decisions from the state records that each cluster's site keeps in its state topic.
-//!
-//! A *command* is a switch or failover, which makes a cluster active. A *turn* is a period in which
-//! one mirror replicates a topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +18,8 @@ use crate::topics::kept_copy::DestinationUse;
 pub enum Act {
     /// Replicates the topic, or completes the switch or failover that makes its copy writable.
     Copy,
-    /// Announces in the state topic that this mirror is about to replicate the topic (a *claim*).
-    /// It then plans again, and starts only if the result is the same.
+    /// Stores a claim on the topic. The mirror then plans again, and starts only if the result is
+    /// the same.
     Claim,
     /// Stops mirroring a copy that was made writable manually, and records the conflict.
     Release,

@@ -1,10 +1,6 @@
-//! Table tests of the planner. For two clusters that mirror to each other (a *pair*), it decides
-//! from the state records of both sites which cluster is active for each topic, and what the mirror
-//! does next. `src/simulation/directions` explores all orders of events.
+//! Table tests of the planner. `src/simulation/directions` explores all orders of events.
 //!
-//! A *command* is a switch or failover, and a *turn* is a numbered period in which one mirror
-//! replicates a topic. "Here" and "ours" refer to the destination's site, "there" and "theirs" to
-//! the source's.
+//! "Here" and "ours" refer to the destination's site, "there" and "theirs" to the source's.
 
 use Act::Wait;
 

@@ -1,9 +1,8 @@
 //! Checks which permissions one principal would lose by moving from the source to the destination
 //! cluster: first on its topics, then on the groups and transactional IDs that it needs for them.
 //!
-//! Resources are checked in *runs*: ranges of names on which the principal has the same
-//! permissions. Losses go into a `Tally`, either as certain denials or, if the ACLs are
-//! inconclusive, as warnings.
+//! Resources are checked in runs (see `names.rs`). Losses go into a `Tally`, either as certain
+//! denials or, if the ACLs are inconclusive, as warnings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;

@@ -98,10 +98,10 @@ struct OwnPrincipals<'f> {
 }
 
 impl<'f> OwnPrincipals<'f> {
-    /// Finds truemirror's principals from the ACLs of its internal state topic. Only truemirror
-    /// writes to that topic, so a principal that is allowed to by name is `certain` to be
-    /// truemirror's, even if the broker has mapped its name. On a source, truemirror may need only
-    /// Read. Other tools can have that too, so such a principal is only `possible`.
+    /// Finds truemirror's principals from the ACLs of the state topic. Only truemirror writes to
+    /// that topic, so a principal that is allowed to by name is `certain` to be truemirror's, even
+    /// if the broker has mapped its name. On a source, truemirror may need only Read. Other tools
+    /// can have that too, so such a principal is only `possible`.
     fn of(facts: &Facts<'f>) -> Self {
         let users_on = |side: Side, operation| -> BTreeSet<&'f str> {
             let authorizer: &'f Authorizer = facts.authorizers[side];

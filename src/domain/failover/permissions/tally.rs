@@ -1,6 +1,6 @@
 //! Collects the permissions that each principal would lose by moving to the destination cluster,
 //! and summarizes them as certain denials, missing credentials and warnings. Topics are passed as
-//! *runs*, which are index ranges in a sorted list of names.
+//! the index ranges of runs (see `names.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

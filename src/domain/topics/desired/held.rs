@@ -1,6 +1,5 @@
-//! The config overrides that a destination topic needs while it is mirrored, so that brokers do not
-//! reject, change or delete the mirrored records. The code calls them *held* configs. This file
-//! also computes the values that `stop` (a switch or failover) restores.
+//! The configs that are held while a topic is mirrored, so that brokers do not reject, change or
+//! delete the mirrored records. This file also computes the values that a stop restores.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,5 @@
 //! Computes which topics, partitions and configs the destination should have, from the state of
 //! both clusters and the mirror's settings. `sync::topics` applies the result.
-//!
-//! *Held* configs are the overrides that truemirror sets while a topic is mirrored, such as
-//! unlimited retention.
 
 mod held;
 mod identity;

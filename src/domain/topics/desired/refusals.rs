@@ -15,9 +15,8 @@ const NEVER_MIRRORED: [&str; 6] = [
     JOURNAL_TOPIC,
 ];
 
-/// Returns false for internal topics, for rescue topics (where truemirror saves diverged records)
-/// and for the temporary topics of `truemirror drill`. `is_internal` comes from the source's
-/// metadata.
+/// Returns false for internal topics, for rescue topics and for the temporary topics of
+/// `truemirror drill`. `is_internal` comes from the source's metadata.
 pub fn may_be_mirrored(topic: &str, is_internal: bool) -> bool {
     !is_internal
         && !NEVER_MIRRORED.contains(&topic)

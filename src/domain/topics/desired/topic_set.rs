@@ -1,8 +1,5 @@
 //! The list of topics that `sync::topics` prepares and hands to a mirror's data path, which fetches
 //! and appends records. Each topic says whether appends may begin.
-//!
-//! A topic is *held* once truemirror's config overrides, such as unlimited retention, are in effect
-//! on the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -92,7 +89,7 @@ impl TopicEntry {
 }
 
 /// Partitions that only the source has. No truemirror process mirrors them and could report their
-/// state, so the process that coordinates the mirror shows them as FAILED.
+/// state, so the coordinator shows them as FAILED.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedPartitions {
     /// Their indexes.
