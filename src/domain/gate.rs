@@ -1,6 +1,12 @@
 //! The single safety check, or *gate*, that every action that can destroy records must pass:
 //! repairing a diverged topic, deleting old records, lowering `retention.bytes`, or deleting a
-//! topic. The caller supplies the facts.
+//! topic. The caller describes the action as a `Destruction`, and needs a `Clearance` to carry it
+//! out.
+//!
+//! ```text
+//! repair, trim, retention.bytes, --> gate --> clearance, rescue first, or keep
+//! expiry, printed deletion
+//! ```
 //!
 //! The gate does not rely on which cluster is active. It asks only which records an action would
 //! remove that the other cluster does not have. It then allows the action, requires those records
@@ -9,6 +15,20 @@
 //! Three kinds of records may be removed without a rescue: those below a log start offset that the
 //! active cluster advanced while it was active, those of a deleted topic once `keep_deleted` has
 //! passed, and those that `rescue = false` gives up.
+//!
+//! # Where the facts come from
+//!
+//! - A repair that needs approval counts the records that its permit does not cover
+//!   (`sync/topics/permit.rs`). The permit of a failover is written when the old cluster returns
+//!   (`sync/topics/role_changes.rs`), within what the failover saw of that cluster
+//!   (`state_topic::failover_point`). The permit of an operator's command is written after its
+//!   preview (`server/permits.rs`).
+//! - While a repair waits, `sync/topics/early_rescue.rs` saves its records. A note tells `replay`
+//!   whether they have left their topic.
+//! - A trim removes only offsets that the mirror has compared or written. The comparison fails on a
+//!   client's record below the source's log start offset (`verify/uncompared.rs`).
+//! - A cluster that becomes active records its log start offsets, and the other cluster keeps any
+//!   older records (`mirror/partition/history.rs`).
 
 use std::ops::Range;
 
