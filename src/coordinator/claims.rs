@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::claims::{AclClaims, GroupConfigClaims, QuotaNotes};
+use truemirror_domain::references::{AclReferences, GroupConfigReferences, QuotaNotes};
 use truemirror_domain::state_topic::group_records::copied_configs;
 use truemirror_domain::state_topic::state::DesiredState;
 
@@ -13,9 +13,9 @@ use crate::ReadModel;
 impl ReadModel {
     /// The ACLs that the other mirrors claim, split into running and stopped mirrors.
     #[doc(hidden)]
-    pub fn acl_claims(&self, mirror: &Arc<str>) -> AclClaims {
+    pub fn acl_claims(&self, mirror: &Arc<str>) -> AclReferences {
         let ours = self.mirror(mirror).unwrap_or_default();
-        let mut claims = AclClaims::default();
+        let mut claims = AclReferences::default();
         for (other, theirs) in self.mirrors().iter().filter(|(other, _)| *other != mirror) {
             // A pair (two mirrors in opposite directions) keeps the ACLs of its two clusters equal.
             // So if we belong to a pair, we also manage the ACLs that a stopped mirror from the
@@ -34,8 +34,8 @@ impl ReadModel {
     /// The group configs that mirrors from other sources claim. In a conflict, the running mirror
     /// with the lowest name wins.
     #[doc(hidden)]
-    pub fn group_config_claims(&self, mirror: &Arc<str>) -> GroupConfigClaims {
-        let mut claims = GroupConfigClaims::default();
+    pub fn group_config_claims(&self, mirror: &Arc<str>) -> GroupConfigReferences {
+        let mut claims = GroupConfigReferences::default();
         for other in self.mirrors_of_other_sources(mirror) {
             let is_preferred = other < *mirror && self.is_copying(&other);
             for (group, keys) in copied_configs(&self.group_records(&other, |_| true)) {

@@ -142,7 +142,7 @@ impl FillStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Below the source's log start offset, in a new copy.
-    Prefix,
+    LeadIn,
     /// Between the end of a copy and the start of the source's log.
     Gap,
     /// Between records.
@@ -237,29 +237,34 @@ pub struct FillConditions {
 }
 
 /// True if control records for this range could break offset lookups by timestamp.
-pub fn breaks_timestamp_lookups(fill_range: FillRange, means: FillConditions) -> bool {
-    fill_range.kind == Kind::Gap && means.source_offsets >= BACKLOG
+pub fn breaks_timestamp_lookups(fill_range: FillRange, conditions: FillConditions) -> bool {
+    fill_range.kind == Kind::Gap && conditions.source_offsets >= BACKLOG
 }
 
 /// Chooses how the copy gets past a range of offsets without records.
-pub fn choose(fill_range: FillRange, means: FillConditions) -> FillStrategy {
+pub fn choose(fill_range: FillRange, conditions: FillConditions) -> FillStrategy {
     // A takeover is also used for a range that has proved slower than estimated.
-    let time_limit = if means.is_awaited {
+    let time_limit = if conditions.is_awaited {
         TAKEOVER_TIME
     } else {
-        means.threshold
+        conditions.threshold
     };
-    if means.method == Method::Takeover && means.may_lead && means.measured > time_limit {
+    if conditions.method == Method::Takeover
+        && conditions.may_lead
+        && conditions.measured > time_limit
+    {
         return FillStrategy::Leave;
     }
 
-    if !is_slow(fill_range, means) && !breaks_timestamp_lookups(fill_range, means) {
+    if !is_slow(fill_range, conditions) && !breaks_timestamp_lookups(fill_range, conditions) {
         return fallback_strategy(fill_range.kind);
     }
 
-    match (means.method, fill_range.kind) {
-        (Method::Takeover, _) if means.may_lead => FillStrategy::Leave,
-        (Method::Append, _) | (Method::Takeover, Kind::Gap) if means.may_bulk => FillStrategy::Bulk,
+    match (conditions.method, fill_range.kind) {
+        (Method::Takeover, _) if conditions.may_lead => FillStrategy::Leave,
+        (Method::Append, _) | (Method::Takeover, Kind::Gap) if conditions.may_bulk => {
+            FillStrategy::Bulk
+        }
         (_, kind) => fallback_strategy(kind),
     }
 }
@@ -267,16 +272,17 @@ pub fn choose(fill_range: FillRange, means: FillConditions) -> FillStrategy {
 /// True if plain appends would take longer than the threshold for the whole topic. A partition that
 /// needs at most a tenth of the threshold is never slow, so that a short backlog in a topic with
 /// many partitions does not trigger a takeover.
-pub fn is_slow(fill_range: FillRange, means: FillConditions) -> bool {
+pub fn is_slow(fill_range: FillRange, conditions: FillConditions) -> bool {
     let time = cost(fill_range, fallback_strategy(fill_range.kind)).time;
-    time.saturating_mul(means.partitions.max(1)) > means.threshold && time > means.threshold / 10
+    time.saturating_mul(conditions.partitions.max(1)) > conditions.threshold
+        && time > conditions.threshold / 10
 }
 
 /// The strategy that is always available, because it needs neither the controllers nor the log
 /// cleaner.
 const fn fallback_strategy(kind: Kind) -> FillStrategy {
     match kind {
-        Kind::Prefix => FillStrategy::Bulk,
+        Kind::LeadIn => FillStrategy::Bulk,
         Kind::Gap | Kind::Holes => FillStrategy::Control,
     }
 }
@@ -293,8 +299,8 @@ pub struct Cost {
 
 /// Estimates the time and disk space for getting past the range with this strategy. For
 /// [`FillStrategy::Leave`], the time is that of a takeover with this partition alone.
-pub fn cost(fill_range: FillRange, way: FillStrategy) -> Cost {
-    let (rate, holes) = match (way, fill_range.kind) {
+pub fn cost(fill_range: FillRange, strategy: FillStrategy) -> Cost {
+    let (rate, holes) = match (strategy, fill_range.kind) {
         (FillStrategy::Leave, _) => {
             return Cost {
                 time: TAKEOVER_TIME.saturating_add(LED_PARTITION_TIME),
@@ -302,7 +308,7 @@ pub fn cost(fill_range: FillRange, way: FillStrategy) -> Cost {
                 kept_bytes: 0,
             };
         }
-        (FillStrategy::Bulk, Kind::Prefix | Kind::Gap) => (EMPTY_RECORDS, 0),
+        (FillStrategy::Bulk, Kind::LeadIn | Kind::Gap) => (EMPTY_RECORDS, 0),
         (FillStrategy::Bulk, Kind::Holes) => (BULK_FILLERS, 0),
         (FillStrategy::Control, _) => (CONTROL_RECORDS, fill_range.holes),
     };
@@ -310,7 +316,7 @@ pub fn cost(fill_range: FillRange, way: FillStrategy) -> Cost {
     let nanos = scaled(fill_range.missing, 1_000_000_000, rate.offsets_per_second);
     let pauses = HOLE_TIME.saturating_mul(u32::try_from(holes).unwrap_or(u32::MAX));
     let disk_bytes = scaled(fill_range.missing, rate.bytes_per_hundred, 100);
-    let stays = way == FillStrategy::Control && fill_range.kind == Kind::Holes;
+    let stays = strategy == FillStrategy::Control && fill_range.kind == Kind::Holes;
     Cost {
         time: Duration::from_nanos(nanos).saturating_add(pauses),
         disk_bytes,
@@ -383,7 +389,7 @@ mod tests {
         }
     }
 
-    fn means(method: Method) -> FillConditions {
+    fn conditions_for(method: Method) -> FillConditions {
         FillConditions {
             measured: Duration::ZERO,
             is_awaited: false,
@@ -410,15 +416,20 @@ mod tests {
             (Method::Append, true, false, [Bulk, Control, Control]),
             (Method::ControlRecords, true, true, [Bulk, Control, Control]),
         ] {
-            let means = FillConditions {
+            let conditions = FillConditions {
                 may_lead,
                 may_bulk,
-                ..means(method)
+                ..conditions_for(method)
             };
-            let kinds = [Kind::Prefix, Kind::Gap, Kind::Holes];
-            let ways = |missing| kinds.map(|kind| choose(fill_range(kind, missing, 1), means));
-            assert_eq!(ways(2_000_000_000), wanted, "{means:?}");
-            assert_eq!(ways(1_000), [Bulk, Control, Control], "{means:?}");
+            let kinds = [Kind::LeadIn, Kind::Gap, Kind::Holes];
+            let strategies =
+                |missing| kinds.map(|kind| choose(fill_range(kind, missing, 1), conditions));
+            assert_eq!(strategies(2_000_000_000), wanted, "{conditions:?}");
+            assert_eq!(
+                strategies(1_000),
+                [Bulk, Control, Control],
+                "{conditions:?}"
+            );
         }
     }
 
@@ -426,14 +437,14 @@ mod tests {
     fn filling_missing_offsets_is_slow_if_the_whole_topic_would_exceed_the_threshold() {
         // The range, the topic's partition count, the threshold in seconds.
         for (fill_range, partitions, threshold, wanted) in [
-            (fill_range(Kind::Prefix, 100_000_000, 1), 1, 10, false),
-            (fill_range(Kind::Prefix, 100_000_001, 1), 1, 10, true),
-            (fill_range(Kind::Prefix, 20_000_000, 1), 6, 10, true),
-            (fill_range(Kind::Prefix, 10_000_000, 1), 1_000, 10, false),
+            (fill_range(Kind::LeadIn, 100_000_000, 1), 1, 10, false),
+            (fill_range(Kind::LeadIn, 100_000_001, 1), 1, 10, true),
+            (fill_range(Kind::LeadIn, 20_000_000, 1), 6, 10, true),
+            (fill_range(Kind::LeadIn, 10_000_000, 1), 1_000, 10, false),
             (fill_range(Kind::Gap, 600_000, 1), 1, 10, true),
             (fill_range(Kind::Holes, 20_000, 1), 1, 10, false),
             (fill_range(Kind::Holes, 20_000, 20_000), 1, 10, true),
-            (fill_range(Kind::Prefix, 1, 1), 0, 0, true),
+            (fill_range(Kind::LeadIn, 1, 1), 0, 0, true),
             (fill_range(Kind::Holes, 0, 0), 1, 0, false),
             (
                 fill_range(Kind::Holes, u64::MAX, u64::MAX),
@@ -442,15 +453,15 @@ mod tests {
                 true,
             ),
         ] {
-            let means = FillConditions {
+            let conditions = FillConditions {
                 partitions,
                 threshold: Duration::from_secs(threshold),
-                ..means(Method::Append)
+                ..conditions_for(Method::Append)
             };
             assert_eq!(
-                is_slow(fill_range, means),
+                is_slow(fill_range, conditions),
                 wanted,
-                "{fill_range:?} {means:?}"
+                "{fill_range:?} {conditions:?}"
             );
         }
     }
@@ -459,7 +470,7 @@ mod tests {
     fn estimates_the_time_and_disk_space_of_each_fill_strategy() {
         let changelog = fill_range(Kind::Holes, 55_000_000, 60_000);
         let gap = fill_range(Kind::Gap, 1_000_000_000, 1);
-        for (fill_range, way, wanted) in [
+        for (fill_range, strategy, wanted) in [
             (changelog, FillStrategy::Leave, (2, 0, 0)),
             (changelog, FillStrategy::Bulk, (50, 104_500_000, 0)),
             (
@@ -470,9 +481,9 @@ mod tests {
             (gap, FillStrategy::Bulk, (100, 840_000_000, 0)),
             (gap, FillStrategy::Control, (20_000, 78_000_000_000, 0)),
         ] {
-            let cost = cost(fill_range, way);
+            let cost = cost(fill_range, strategy);
             let found = (cost.time.as_secs(), cost.disk_bytes, cost.kept_bytes);
-            assert_eq!(found, wanted, "{fill_range:?} {way:?}");
+            assert_eq!(found, wanted, "{fill_range:?} {strategy:?}");
         }
     }
 
@@ -541,7 +552,7 @@ mod tests {
     #[test]
     fn expired_offsets_before_many_records_are_not_filled_with_control_records_by_default() {
         let gap = FillRange::between(Kind::Gap, 5, 6);
-        for (method, source_offsets, way) in [
+        for (method, source_offsets, strategy) in [
             (Method::Append, 999, FillStrategy::Control),
             (Method::Append, 1_000, FillStrategy::Bulk),
             (Method::Takeover, 1_000, FillStrategy::Leave),
@@ -552,10 +563,10 @@ mod tests {
                     gap,
                     FillConditions {
                         source_offsets,
-                        ..means(method)
+                        ..conditions_for(method)
                     }
                 ),
-                way,
+                strategy,
                 "{method:?}"
             );
         }

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use crate::access::acls::{AclChanges, AclRule};
 use crate::access::quotas::{QuotaChange, Quotas, quota_changes};
-use crate::claims::{AclClaims, GroupConfigClaims, QuotaNotes, with_highest_quotas};
 use crate::failback::paired_acls::PairedAcls;
 use crate::groups::config_changes;
 use crate::migration::acls::{ActiveTopics, Restriction};
+use crate::references::{AclReferences, GroupConfigReferences, QuotaNotes, with_highest_quotas};
 use crate::side::BySide;
 use crate::sync_scope::Scope;
 use crate::topics::desired::{ConfigChange, Values};
@@ -25,7 +25,7 @@ pub struct AclFacts<'f> {
     pub recorded: BTreeSet<AclRule>,
     /// The ACLs that were mirrored from the destination to the source. They are not mirrored back.
     pub returning: BTreeSet<AclRule>,
-    pub claims: &'f AclClaims,
+    pub references: &'f AclReferences,
     /// Set if the mirror is part of a pair.
     pub paired: Option<PairedAcls>,
     /// Which topics applications use on each cluster, based on this mirror's state records alone.
@@ -56,7 +56,7 @@ pub fn acl_step(facts: AclFacts<'_>) -> AclChanges {
             let mut changes = AclChanges::between(&wanted, destination, &owned, is_selected);
             let existing = wanted.intersection(destination);
             let existing = existing.filter(|rule| is_selected(rule));
-            facts.claims.join(existing, &owned, &mut changes);
+            facts.references.join(existing, &owned, &mut changes);
             (changes, &facts.active_topics)
         }
     };
@@ -68,14 +68,14 @@ pub fn acl_step(facts: AclFacts<'_>) -> AclChanges {
     changes
 }
 
-/// Returns the quota changes to make on the destination. `claims` are the quotas that the other
+/// Returns the quota changes to make on the destination. `references` are the quotas that the other
 /// mirrors need, and `client_id` is that of truemirror itself.
 pub fn quota_step(
     quotas: BySide<Quotas>,
-    claims: &[QuotaNotes],
+    references: &[QuotaNotes],
     client_id: &str,
 ) -> Vec<QuotaChange> {
-    let desired = with_highest_quotas(quotas.source, claims);
+    let desired = with_highest_quotas(quotas.source, references);
     quota_changes(&desired, &quotas.destination, client_id)
 }
 
@@ -92,11 +92,11 @@ pub fn group_config_step(
     group: &str,
     configs: BySide<&Values>,
     copied: &BTreeSet<Arc<str>>,
-    claims: &GroupConfigClaims,
+    references: &GroupConfigReferences,
 ) -> GroupConfigStep {
     let (changes, contested) = config_changes(configs.source, configs.destination, copied)
         .into_iter()
-        .partition(|change| claims.allows(group, change, configs.destination));
+        .partition(|change| references.allows(group, change, configs.destination));
     GroupConfigStep { changes, contested }
 }
 
@@ -110,7 +110,7 @@ mod tests {
             scope: &example.scope(),
             recorded: example.copied.clone(),
             returning: BTreeSet::new(),
-            claims: &AclClaims::default(),
+            references: &AclReferences::default(),
             paired: None,
             active_topics: ActiveTopics::default(),
         })

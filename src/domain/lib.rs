@@ -9,7 +9,6 @@ pub mod address;
 pub mod append;
 pub mod assign;
 pub mod broker_limits;
-pub mod claims;
 pub mod comparison;
 pub mod error_chain;
 pub mod failback;
@@ -24,6 +23,7 @@ pub mod names;
 pub mod partition;
 pub mod reasons;
 pub mod records;
+pub mod references;
 pub mod release;
 pub mod replay;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Decides whether a mirror may replicate a topic that it selects, given the other mirrors that
 //! use, or have used, the same topic name on the destination. The daemon and every command ask
-//! [`TopicClaims::standing`].
+//! [`TopicUsage::standing`].
 //!
 //! Clients may be using a topic that a mirror has stopped.
 
@@ -37,7 +37,7 @@ impl MirrorTopicState {
 
 /// The mirrors that use, or have used, one topic name on the destination.
 #[derive(Clone, Debug)]
-pub struct TopicClaims {
+pub struct TopicUsage {
     /// The mirror that wants to replicate the topic.
     pub mirror: Arc<str>,
     /// The state of the topic in `mirror`; `None` if that has no state record of it.
@@ -116,7 +116,7 @@ impl TopicBlocker {
     }
 }
 
-impl TopicClaims {
+impl TopicUsage {
     pub fn standing(&self) -> Standing {
         let blocker = (self.reverse_mirror.clone().map(TopicBlocker::Loop))
             .or_else(|| self.rival().map(TopicBlocker::CopiedBy))
@@ -193,8 +193,8 @@ mod tests {
 
     const COPY: TopicId = TopicId([1; 16]);
 
-    fn unclaimed() -> TopicClaims {
-        TopicClaims {
+    fn unused() -> TopicUsage {
+        TopicUsage {
             mirror: "m".into(),
             own: None,
             others: BTreeMap::new(),
@@ -219,12 +219,12 @@ mod tests {
             (Some(Stopped), "z", Stopped, Recorded),
         ];
         for (own, other, tenure, expected) in cases {
-            let claims = TopicClaims {
+            let usage = TopicUsage {
                 own,
                 others: [(other.into(), tenure)].into(),
-                ..unclaimed()
+                ..unused()
             };
-            assert_eq!(claims.standing(), expected, "{claims:?}");
+            assert_eq!(usage.standing(), expected, "{usage:?}");
         }
     }
 
@@ -244,23 +244,23 @@ mod tests {
                 destination_topic_id: COPY,
                 histories: Vec::new(),
             };
-            let claims = TopicClaims {
+            let usage = TopicUsage {
                 deleted_mirrors: vec![left],
                 copy,
                 on_divergence,
-                ..unclaimed()
+                ..unused()
             };
-            assert_eq!(claims.standing(), expected, "{claims:?}");
+            assert_eq!(usage.standing(), expected, "{usage:?}");
         }
     }
 
     #[test]
     fn a_mirror_loop_also_blocks_a_topic_that_is_already_mirrored() {
-        let claims = TopicClaims {
+        let usage = TopicUsage {
             own: Some(Mirrored),
             reverse_mirror: Some("back".into()),
-            ..unclaimed()
+            ..unused()
         };
-        assert_eq!(claims.standing(), Refused(Loop("back".into())));
+        assert_eq!(usage.standing(), Refused(Loop("back".into())));
     }
 }

@@ -12,7 +12,7 @@ use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::source_liveness::LAST_TRY;
-use truemirror_domain::standing::{Standing, TopicClaims};
+use truemirror_domain::standing::{Standing, TopicUsage};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::topics::desired::{TopicGate, another_source};
@@ -122,9 +122,9 @@ impl Lister {
     }
 
     /// Returns which mirrors use, or have used, this topic name on the destination.
-    pub(crate) fn claims(&self, topic: &Arc<str>) -> TopicClaims {
+    pub(crate) fn claims(&self, topic: &Arc<str>) -> TopicUsage {
         let model = self.context.states.model();
-        TopicClaims {
+        TopicUsage {
             on_divergence: Some(self.on_divergence),
             ..model.topic_claims(&self.context.mirror, topic)
         }

@@ -75,7 +75,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     match beginning {
         // Nothing needs filling. Clear any prefix that the partition still remembers: its
         // placeholders may have been deleted although the DeleteRecords response was lost.
-        Beginning::Record => partition.on(Event::Prefix(None), cx, effects),
+        Beginning::Record => partition.on(Event::LeadIn(None), cx, effects),
         Beginning::Gap { end_offset } => {
             if !partition.bridge_gap(end_offset, cx, effects) {
                 return;
@@ -122,7 +122,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
                 begun_at: Instant::now(),
                 end_offset,
             };
-            partition.on(Event::Prefix(Some(prefix)), cx, effects);
+            partition.on(Event::LeadIn(Some(prefix)), cx, effects);
         }
     }
 

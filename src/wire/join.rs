@@ -202,15 +202,15 @@ mod tests {
     }
 
     #[test]
-    fn batches_are_joined_up_to_the_first_gap_codec_change_or_special_batch() {
+    fn batches_are_joined_up_to_the_first_hole_codec_change_or_special_batch() {
         let plain = BatchOptions::plain(Codec::None);
         let some = batches(&[3, 1, 4, 2], &plain);
         assert_eq!(joined(&some, LIMIT), Some(4));
         assert_eq!(joined(&some[..1], LIMIT), None);
         assert_eq!(joined(&[], LIMIT), None);
 
-        let gap = [&some[..2], &some[3..]].concat();
-        assert_eq!(joined(&gap, LIMIT), Some(2));
+        let with_hole = [&some[..2], &some[3..]].concat();
+        assert_eq!(joined(&with_hole, LIMIT), Some(2));
         let lz4 = batches(&[3, 1, 4, 2], &BatchOptions::plain(Codec::Lz4));
         assert_eq!(joined(&[&some[..2], &lz4[2..]].concat(), LIMIT), Some(2));
         assert_eq!(joined(&[&some[..1], &lz4[1..]].concat(), LIMIT), None);

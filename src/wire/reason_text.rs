@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn the_code_prefix_of_a_failure_reason_wins_over_phrases_in_its_message() {
+    fn the_leading_code_of_a_failure_reason_wins_over_phrases_in_its_message() {
         let facts = "value [gap] the source removed offsets, run truemirror recover";
         for code in Code::ALL {
             let reason = Reason::new(*code, facts);

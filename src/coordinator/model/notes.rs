@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_domain::claims::QuotaNotes;
+use truemirror_domain::references::QuotaNotes;
 use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::state_topic::early_rescue::EarlyRescue;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::Side;
-use truemirror_domain::standing::{MirrorTopicState, TopicClaims};
+use truemirror_domain::standing::{MirrorTopicState, TopicUsage};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
@@ -44,7 +44,7 @@ impl ReadModel {
     /// Which mirrors have or had this topic, according to this state topic. The caller adds the
     /// facts that it has from elsewhere.
     #[doc(hidden)]
-    pub fn topic_claims(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicClaims {
+    pub fn topic_claims(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicUsage {
         let tenure_of = |mirror: &Arc<str>| {
             let recorded = self.topic(mirror, topic).as_ref().map(MirrorTopicState::of);
             // `truemirror finish` removes the state record of a topic. If the clients stayed on
@@ -56,7 +56,7 @@ impl ReadModel {
         };
         let others = self.mirrors().into_keys().filter(|other| other != mirror);
 
-        TopicClaims {
+        TopicUsage {
             mirror: Arc::clone(mirror),
             own: tenure_of(mirror),
             others: others
@@ -91,7 +91,7 @@ impl ReadModel {
         topic_id: TopicId,
         on_divergence: OnDivergence,
     ) -> Option<Arc<str>> {
-        let claims = TopicClaims {
+        let claims = TopicUsage {
             copy: Seen::Is(topic_id),
             on_divergence: Some(on_divergence),
             ..self.topic_claims(mirror, topic)
@@ -107,7 +107,7 @@ impl ReadModel {
         topic: &Arc<str>,
         topic_id: Option<TopicId>,
     ) -> Option<Arc<str>> {
-        let claims = TopicClaims {
+        let claims = TopicUsage {
             copy: topic_id.map_or(Seen::NOT_ASKED, Seen::Is),
             ..self.topic_claims(mirror, topic)
         };

@@ -32,13 +32,13 @@ pub(super) enum FillStep {
     Checking { after_quiet_period: bool },
     /// Waits out the quiet period, during which late requests may arrive.
     QuietPeriod,
-    /// Fillers are in flight; `fence` is true for the one with the raised epoch.
-    Sent { fence: bool },
+    /// Fillers are in flight; `is_barrier` is true for the one with the raised epoch.
+    Sent { is_barrier: bool },
     /// Fillers are in flight that were sent without waiting for replication (see `overlap.rs`). The
     /// driver reads the log end until it shows them.
     Overlapped,
     /// Reads the log end to count the applied fillers.
-    Counting { sent: i64, fence: bool },
+    Counting { sent: i64, is_barrier: bool },
 }
 
 impl AppendMachine {
@@ -52,14 +52,14 @@ impl AppendMachine {
             return Effect::None;
         }
 
-        if self.has_fenced && !must_check && self.replicated_end >= self.cursor {
+        if self.has_barrier && !must_check && self.replicated_end >= self.cursor {
             return self.send_fillers(hole_end);
         }
 
         self.phase = AppendPhase::Filling {
             hole_end,
             step: FillStep::Checking {
-                after_quiet_period: self.has_fenced,
+                after_quiet_period: self.has_barrier,
             },
             ends_early: false,
         };
@@ -70,7 +70,7 @@ impl AppendMachine {
     /// fence since it last resumed. The broker then rejects everything that was sent before.
     /// Returns `Effect::None` in the same cases as [`AppendMachine::fill`].
     pub fn fence(&mut self) -> Effect {
-        self.has_fenced = false;
+        self.has_barrier = false;
         self.fill(self.cursor.saturating_add(1), true)
     }
 
@@ -115,7 +115,7 @@ impl AppendMachine {
     pub fn filled(&mut self, response: FillResponse) -> Effect {
         let AppendPhase::Filling {
             hole_end,
-            step: FillStep::Sent { fence },
+            step: FillStep::Sent { is_barrier },
             ends_early,
         } = self.phase
         else {
@@ -124,7 +124,7 @@ impl AppendMachine {
 
         match response {
             FillResponse::Written => {
-                let sent = if fence {
+                let sent = if is_barrier {
                     1
                 } else {
                     self.filler_count(hole_end)
@@ -132,14 +132,14 @@ impl AppendMachine {
                 // The broker returns one result for all fillers of a request, so a success can hide
                 // that some were rejected. That cannot happen with a single filler, so the log need
                 // not be read, unless that filler was the fence.
-                if sent == 1 && !fence {
+                if sent == 1 && !is_barrier {
                     self.replicated_end = self.cursor.saturating_add(1);
                     return self.filled_up_to(self.replicated_end, hole_end, ends_early);
                 }
 
                 self.phase = AppendPhase::Filling {
                     hole_end,
-                    step: FillStep::Counting { sent, fence },
+                    step: FillStep::Counting { sent, is_barrier },
                     ends_early,
                 };
                 Effect::ReadEnd
@@ -183,7 +183,7 @@ impl AppendMachine {
         self.overlap = None;
         self.phase = AppendPhase::Filling {
             hole_end,
-            step: FillStep::Sent { fence: false },
+            step: FillStep::Sent { is_barrier: false },
             ends_early: false,
         };
         Effect::SendFillers {
@@ -195,14 +195,14 @@ impl AppendMachine {
     /// Sends one filler with the next producer epoch. The broker then rejects all earlier requests
     /// that are still on their way. That loses nothing: the log was just seen to end at the cursor,
     /// and later records are sent with the new epoch.
-    fn send_fence(&mut self, hole_end: i64, ends_early: bool) -> Effect {
+    fn send_barrier(&mut self, hole_end: i64, ends_early: bool) -> Effect {
         if self.epoch.0 >= LAST_PRODUCER_EPOCH {
             return self.fail(AppendFailure::EpochsUsedUp(self.epoch.0));
         }
 
         self.phase = AppendPhase::Filling {
             hole_end,
-            step: FillStep::Sent { fence: true },
+            step: FillStep::Sent { is_barrier: true },
             ends_early,
         };
         let raised_epoch = ProducerEpoch(self.epoch.0.saturating_add(1));
@@ -271,10 +271,10 @@ impl AppendMachine {
             FillStep::Checking { .. } if hole_end <= log_end => {
                 self.filled_up_to(log_end, hole_end, ends_early)
             }
-            FillStep::Checking { .. } if self.has_fenced => self.send_fillers(hole_end),
+            FillStep::Checking { .. } if self.has_barrier => self.send_fillers(hole_end),
             FillStep::Checking {
                 after_quiet_period: true,
-            } => self.send_fence(hole_end, ends_early),
+            } => self.send_barrier(hole_end, ends_early),
 
             // If the log is shorter than expected, the broker rejected some fillers. If it is
             // longer, a late request has arrived. Resuming compares the log with the source, which
@@ -286,14 +286,14 @@ impl AppendMachine {
             // election removed them, the broker would still accept the next batch, because fillers
             // use no sequence numbers.
             FillStep::Counting { .. } if end.high_watermark < log_end => self.resume_after_fill(),
-            FillStep::Counting { fence, .. } => {
+            FillStep::Counting { is_barrier, .. } => {
                 self.replicated_end = log_end;
-                if fence {
+                if is_barrier {
                     self.epoch = ProducerEpoch(self.epoch.0.saturating_add(1));
                     self.next_sequence = Sequence(0);
                     self.broker_knows_producer = true;
                     self.is_sequence_confirmed = true;
-                    self.has_fenced = true;
+                    self.has_barrier = true;
                 }
                 self.filled_up_to(log_end, hole_end, ends_early)
             }

@@ -161,7 +161,7 @@ pub struct AppendMachine {
     /// expires the producer based on it.
     last_timestamp: i64,
     /// A control batch with the current epoch was written since the last resume.
-    has_fenced: bool,
+    has_barrier: bool,
     /// The next offset to write, after the batches in flight.
     cursor: i64,
     acknowledged_end: i64,
@@ -174,7 +174,7 @@ pub struct AppendMachine {
     /// The number of `Effect::Wait`s so far, which is also the id of the latest one.
     waits: u64,
     /// A rejection that is reported once the remaining responses have arrived.
-    refused: Option<AppendFailure>,
+    rejection: Option<AppendFailure>,
     /// The end of the last merged batch that was rejected. Batches below it are not merged again.
     no_merge_below: i64,
     overlap: Option<Overlap>,
@@ -198,14 +198,14 @@ impl AppendMachine {
             broker_knows_producer: false,
             is_sequence_confirmed: false,
             last_timestamp: 0,
-            has_fenced: false,
+            has_barrier: false,
             cursor: 0,
             acknowledged_end: 0,
             replicated_end: 0,
             own_from: 0,
             in_flight: VecDeque::new(),
             waits: 0,
-            refused: None,
+            rejection: None,
             no_merge_below: 0,
             overlap: None,
             unconfirmed_end: None,
@@ -338,7 +338,7 @@ impl AppendMachine {
         }
 
         if batch.size_bytes > self.config.max_batch_bytes {
-            self.refused = Some(AppendFailure::TooLarge {
+            self.rejection = Some(AppendFailure::TooLarge {
                 offset: batch.first_offset,
                 size_bytes: batch.size_bytes,
                 limit_bytes: self.config.max_batch_bytes,
@@ -450,7 +450,7 @@ impl AppendMachine {
                 self.handle_unexpected(index, ResumeCause::Transient(code))
             }
             Response::Refused(code) => {
-                self.remember_refusal(index, first_offset, code);
+                self.remember_rejection(index, first_offset, code);
                 self.handle_unexpected(index, ResumeCause::Transient(code))
             }
             Response::Lost => {
@@ -463,12 +463,12 @@ impl AppendMachine {
     /// Remembers that the broker rejected a batch. The rejection of a merged batch does not say
     /// which of its parts is at fault, so they are retried one by one. Of all other rejections, the
     /// first is reported.
-    fn remember_refusal(&mut self, index: usize, first_offset: i64, code: i16) {
+    fn remember_rejection(&mut self, index: usize, first_offset: i64, code: i16) {
         let span = self.in_flight.get(index).map(|sent| sent.span);
         if let Some(joined) = span.filter(|span| span.batches > 1) {
             self.no_merge_below = self.no_merge_below.max(joined.end_offset);
-        } else if self.refused.is_none() {
-            self.refused = Some(AppendFailure::Refused {
+        } else if self.rejection.is_none() {
+            self.rejection = Some(AppendFailure::Refused {
                 offset: first_offset,
                 code,
             });
@@ -686,7 +686,7 @@ impl AppendMachine {
             Some(entry) => entry.last_sequence.map_or(Sequence(0), |last| last.plus(1)),
         };
         self.is_sequence_confirmed = false;
-        self.has_fenced = false;
+        self.has_barrier = false;
         self.unconfirmed_end = None;
 
         self.cursor = end;
@@ -764,7 +764,7 @@ impl AppendMachine {
 
         // Only acknowledged batches are left. A resume reads the log end again, so it finds them.
         self.in_flight.clear();
-        match self.refused.take() {
+        match self.rejection.take() {
             // If a response was lost, the rejected batch may have followed a batch that never
             // arrived. In that case the machine resumes instead of failing. If the batch itself is
             // at fault, the broker rejects it again.

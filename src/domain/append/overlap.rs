@@ -39,7 +39,7 @@ impl AppendMachine {
     pub fn fill_overlapped(&mut self, hole_end: i64, leader_epoch: LeaderEpoch) -> Effect {
         let count = hole_end.saturating_sub(self.cursor);
         let is_ready =
-            self.phase == AppendPhase::Ready && self.in_flight.is_empty() && self.has_fenced;
+            self.phase == AppendPhase::Ready && self.in_flight.is_empty() && self.has_barrier;
         let may_follow = match self.overlap {
             Some(_) => self.overlap_epoch() == Some(leader_epoch),
             None => self.replicated_end >= self.cursor,

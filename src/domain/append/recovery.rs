@@ -68,7 +68,7 @@ impl AppendMachine {
     pub(super) fn fail(&mut self, failure: AppendFailure) -> Effect {
         self.phase = AppendPhase::Idle;
         self.in_flight.clear();
-        self.refused = None;
+        self.rejection = None;
         self.overlap = None;
         Effect::Fail(failure)
     }

@@ -71,10 +71,10 @@ enum PartitionKind {
 
 /// Who claims to own a partition, according to [`Member::owned`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum NewestClaim {
+enum NewestOwner {
     Nobody,
     /// The member with this index has the newest claim, of this generation.
-    Owner {
+    Member {
         member: usize,
         generation: i32,
     },
@@ -83,12 +83,12 @@ enum NewestClaim {
     Contested(i32),
 }
 
-impl NewestClaim {
+impl NewestOwner {
     /// The claim after one more `member` has claimed the partition in `generation`.
-    fn with_claimant(self, member: usize, generation: i32) -> Self {
+    fn with_owner(self, member: usize, generation: i32) -> Self {
         let newest = match self {
-            Self::Nobody => return Self::Owner { member, generation },
-            Self::Owner {
+            Self::Nobody => return Self::Member { member, generation },
+            Self::Member {
                 generation: newest, ..
             }
             | Self::Contested(newest) => newest,
@@ -97,7 +97,7 @@ impl NewestClaim {
         match generation.cmp(&newest) {
             Ordering::Less => self,
             Ordering::Equal => Self::Contested(generation),
-            Ordering::Greater => Self::Owner { member, generation },
+            Ordering::Greater => Self::Member { member, generation },
         }
     }
 }
@@ -106,15 +106,15 @@ impl NewestClaim {
 /// into the result of [`sorted_members`].
 struct Slot<'a> {
     work: &'a Work,
-    claim: NewestClaim,
+    ownership: NewestOwner,
     target: Option<usize>,
 }
 
 impl<'a> Slot<'a> {
     fn owner(&self) -> Option<usize> {
-        match self.claim {
-            NewestClaim::Owner { member, .. } => Some(member),
-            NewestClaim::Nobody | NewestClaim::Contested(_) => None,
+        match self.ownership {
+            NewestOwner::Member { member, .. } => Some(member),
+            NewestOwner::Nobody | NewestOwner::Contested(_) => None,
         }
     }
 
@@ -148,7 +148,7 @@ fn assign_within(
     // Of two entries for a partition, the sort decides which one stays, so all members keep the
     // same.
     work.dedup_by(|a, b| a.partition == b.partition);
-    let mut slots = slots_with_claims(&members, work);
+    let mut slots = slots_with_owners(&members, work);
 
     let mut pools: BTreeMap<_, Vec<&mut Slot<'_>>> = BTreeMap::new();
     for slot in &mut slots {
@@ -182,7 +182,7 @@ fn to_assignment(members: &[&Member], slots: Vec<Slot<'_>>) -> Assignment {
 
     for slot in slots {
         let Some(member) = slot.target else { continue };
-        let is_free = slot.claim == NewestClaim::Nobody || slot.owner() == Some(member);
+        let is_free = slot.ownership == NewestOwner::Nobody || slot.owner() == Some(member);
         if is_free && let Some((_, share)) = now.get_mut(member) {
             share.push(slot.work.partition.clone());
         }
@@ -201,9 +201,9 @@ fn to_assignment(members: &[&Member], slots: Vec<Slot<'_>>) -> Assignment {
 /// unknown.
 pub fn keep(members: &[Member]) -> Assignment {
     let members = sorted_members(members);
-    let claimed: BTreeSet<&TopicPartition> =
+    let all_owned: BTreeSet<&TopicPartition> =
         members.iter().flat_map(|member| &member.owned).collect();
-    let work: Vec<Work> = claimed
+    let work: Vec<Work> = all_owned
         .into_iter()
         .map(|partition| Work {
             partition: partition.clone(),
@@ -215,7 +215,7 @@ pub fn keep(members: &[Member]) -> Assignment {
         .iter()
         .map(|member| (Arc::clone(&member.id), Vec::new()))
         .collect();
-    for slot in slots_with_claims(&members, work.iter().collect()) {
+    for slot in slots_with_owners(&members, work.iter().collect()) {
         let owner = slot.owner().and_then(|member| members.get(member));
         if let Some(share) = owner.and_then(|member| now.get_mut(&member.id)) {
             share.push(slot.work.partition.clone());
@@ -274,24 +274,24 @@ fn sorted_members(members: &[Member]) -> Vec<&Member> {
 
 /// A slot for each entry of `work`, in the same order. A claim on a partition that is not in `work`
 /// is ignored, because there is nothing to assign.
-fn slots_with_claims<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'a>> {
-    let mut claims: HashMap<&TopicPartition, NewestClaim> = HashMap::with_capacity(work.len());
+fn slots_with_owners<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'a>> {
+    let mut ownerships: HashMap<&TopicPartition, NewestOwner> = HashMap::with_capacity(work.len());
     for (index, member) in members.iter().enumerate() {
         // A member can name a partition twice. This is not a conflict.
         let owned: BTreeSet<&TopicPartition> = member.owned.iter().collect();
         for partition in owned {
-            let claim = claims.entry(partition).or_insert(NewestClaim::Nobody);
-            *claim = claim.with_claimant(index, member.generation);
+            let ownership = ownerships.entry(partition).or_insert(NewestOwner::Nobody);
+            *ownership = ownership.with_owner(index, member.generation);
         }
     }
 
     work.into_iter()
         .map(|work| Slot {
             work,
-            claim: claims
+            ownership: ownerships
                 .get(&work.partition)
                 .copied()
-                .unwrap_or(NewestClaim::Nobody),
+                .unwrap_or(NewestOwner::Nobody),
             target: None,
         })
         .collect()
@@ -594,12 +594,12 @@ mod tests {
         fn groups(rivals: bool)(
             work in topics(0..12),
             brokers in prop::collection::vec((brokers(), 0..3), 0..6),
-            claims in prop::collection::vec((0..8_usize, 0..8_usize), 40),
+            ownerships in prop::collection::vec((0..8_usize, 0..8_usize), 40),
         ) -> (Vec<Member>, Vec<Work>) {
             let gone = [piece("gone", 0, None), piece("gone", 1, None)];
-            let claimable = work.iter().chain(&gone).zip(&claims);
+            let ownable = work.iter().chain(&gone).zip(&ownerships);
             let members = brokers.iter().enumerate().map(|(place, (broker, generation))| {
-                let owned: Vec<_> = claimable
+                let owned: Vec<_> = ownable
                     .clone()
                     .filter(|(_, (first, second))| *first == place || (rivals && *second == place))
                     .map(|(work, _)| work.partition.clone())
@@ -626,9 +626,9 @@ mod tests {
             prop_assert_eq!(&assign(&turned, &shuffled), &found);
             for (tp, id) in owner_of(&found.now) {
                 prop_assert!(found.target[&id].contains(&tp));
-                let claimants: Vec<_> = members.iter().filter(|m| m.owned.contains(&tp)).collect();
-                let newest = claimants.iter().map(|m| m.generation).max();
-                let newest: Vec<_> = claimants.iter().filter(|m| Some(m.generation) == newest).collect();
+                let owners: Vec<_> = members.iter().filter(|m| m.owned.contains(&tp)).collect();
+                let newest = owners.iter().map(|m| m.generation).max();
+                let newest: Vec<_> = owners.iter().filter(|m| Some(m.generation) == newest).collect();
                 prop_assert!(newest.is_empty() || (newest.len() == 1 && newest[0].id == id));
             }
             prop_assert_eq!(fingerprint(&work), fingerprint(&shuffled));
@@ -778,9 +778,9 @@ mod tests {
                 let joined: Vec<Member> = present
                     .iter()
                     .map(|s| {
-                        let mut claims = s.member.clone();
-                        claims.owned.extend(s.revoking.iter().cloned());
-                        claims
+                        let mut joining = s.member.clone();
+                        joining.owned.extend(s.revoking.iter().cloned());
+                        joining
                     })
                     .collect();
                 let found = assign(&joined, &work);

@@ -105,13 +105,13 @@ pub struct Progress {
     source: String,
     step: SwitchStep,
     /// The switch was requested with a write fence.
-    fence: bool,
+    wants_fence: bool,
     timeout: Duration,
     /// The write fence is in place for all topics of the switch.
     is_fenced: bool,
     baseline: Option<Baseline>,
     /// The time of the last event other than `Event::Unresponsive`.
-    heard_at: Duration,
+    last_response_at: Duration,
     /// Until this time, the switch waits for the end offsets of the mirrored partitions to be
     /// written to the state topic.
     awaits_recorded_ends_until: Option<Duration>,
@@ -186,11 +186,11 @@ impl Progress {
         Self {
             source: source.to_owned(),
             step: recorded.min(SwitchStep::Quiet),
-            fence: options.fence,
+            wants_fence: options.fence,
             timeout: options.timeout,
             is_fenced: false,
             baseline: None,
-            heard_at: now,
+            last_response_at: now,
             awaits_recorded_ends_until: None,
             reason: None,
         }
@@ -217,7 +217,7 @@ impl Progress {
     }
 
     fn quiet_time(&self) -> Duration {
-        if self.fence { SETTLE } else { QUIET }
+        if self.wants_fence { SETTLE } else { QUIET }
     }
 
     pub fn step(&self) -> SwitchStep {
@@ -235,7 +235,7 @@ impl Progress {
         SwitchAction::GiveUp(format!(
             "timed out after {:?} at the step \"{}\"{}",
             self.timeout,
-            self.step.words(self.fence),
+            self.step.words(self.wants_fence),
             reason.unwrap_or_default()
         ))
     }
@@ -243,12 +243,12 @@ impl Progress {
     /// Takes the result of the last action, and returns the next action.
     pub fn on(&mut self, event: Event, now: Duration) -> SwitchAction {
         if !matches!(event, Event::Unresponsive(_)) {
-            self.heard_at = now;
+            self.last_response_at = now;
         }
 
-        let task = match event {
+        let action = match event {
             Event::Blocker(reason) => return SwitchAction::GiveUp(reason),
-            Event::Unresponsive(reason) if now.saturating_sub(self.heard_at) >= SILENT => {
+            Event::Unresponsive(reason) if now.saturating_sub(self.last_response_at) >= SILENT => {
                 return SwitchAction::GiveUp(reason);
             }
             Event::Unresponsive(reason) | Event::Waiting(reason) => {
@@ -260,13 +260,13 @@ impl Progress {
             }
             // The write fence is set only after the `Check` step, so that producers are not blocked
             // for a switch that cannot complete. A switch that gives up removes the fence again.
-            Event::Read { .. } if self.fence && !self.is_fenced => SwitchAction::Fence,
+            Event::Read { .. } if self.wants_fence && !self.is_fenced => SwitchAction::Fence,
             Event::Read { asked_at, logs } => self.compare(asked_at, logs, now),
             // The baseline from the `Check` step is kept: if no end offset has moved since, the
             // source has been quiet for all of that time.
             Event::Allowed => {
                 self.step = SwitchStep::Quiet;
-                if self.fence {
+                if self.wants_fence {
                     SwitchAction::Fence
                 } else {
                     SwitchAction::Read
@@ -290,10 +290,10 @@ impl Progress {
             }
         };
 
-        match task {
-            SwitchAction::GiveUp(_) => task,
+        match action {
+            SwitchAction::GiveUp(_) => action,
             _ if now >= self.timeout => self.timed_out(),
-            _ => task,
+            _ => action,
         }
     }
 
@@ -313,7 +313,7 @@ impl Progress {
     /// the start of the check count.
     fn check(&mut self, asked_at: Duration, logs: &Logs, now: Duration) -> SwitchAction {
         let baseline = self.baseline(logs, now);
-        let is_late = asked_at.saturating_sub(baseline.known_since) >= CATCH_UP;
+        let is_overdue = asked_at.saturating_sub(baseline.known_since) >= CATCH_UP;
         let goal = |name: &TopicPartition| baseline.logs.get(name).map_or(0, |ends| ends.end);
 
         let undecided = Laggards::find(logs, |name, ends| ends.stable < goal(name));
@@ -332,7 +332,7 @@ impl Progress {
             }
         };
 
-        if is_late {
+        if is_overdue {
             SwitchAction::GiveUp(reason)
         } else {
             self.wait(reason)
@@ -342,7 +342,7 @@ impl Progress {
     /// Advances from `Quiet` toward the stop, as far as these end offsets allow.
     fn compare(&mut self, asked_at: Duration, logs: Logs, now: Duration) -> SwitchAction {
         let baseline = self.baseline(&logs, now);
-        let still_for = baseline.quiet_for(asked_at);
+        let quiet_for = baseline.quiet_for(asked_at);
         let has_moved = |name: &TopicPartition, ends: &SwitchEnds| {
             baseline
                 .logs
@@ -358,7 +358,7 @@ impl Progress {
             return self.wait(undecided.undecided_reason(&self.source));
         }
 
-        if still_for < self.quiet_time() {
+        if quiet_for < self.quiet_time() {
             self.step = SwitchStep::Quiet;
             return SwitchAction::ReadLater;
         }
@@ -382,7 +382,7 @@ impl Progress {
         self.baseline = Some(Baseline::new(logs, now));
         self.awaits_recorded_ends_until = None;
 
-        let remedy = if self.fence {
+        let remedy = if self.wants_fence {
             "the write fence does not stop superusers"
         } else {
             "stop its producers, or add --fence"
@@ -483,8 +483,8 @@ mod tests {
         progress.on(Event::Read { asked_at, logs }, asked_at)
     }
 
-    fn gives_up(task: &SwitchAction, words: &str) -> bool {
-        matches!(task, SwitchAction::GiveUp(reason) if reason.contains(words))
+    fn gives_up(action: &SwitchAction, words: &str) -> bool {
+        matches!(action, SwitchAction::GiveUp(reason) if reason.contains(words))
     }
 
     /// A switch with a write fence that has synced the consumer offsets at end offset 10.
@@ -507,17 +507,17 @@ mod tests {
         ] {
             let mut switch = progress(Check, false);
             assert_eq!(read(&mut switch, 0, [5, 10, 5]), SwitchAction::ReadLater);
-            let task = read(&mut switch, 5_000, ends);
+            let action = read(&mut switch, 5_000, ends);
             match refusal {
-                None => assert_eq!(task, SwitchAction::CheckPermissions),
-                Some(words) => assert!(gives_up(&task, words), "{task:?}"),
+                None => assert_eq!(action, SwitchAction::CheckPermissions),
+                Some(words) => assert!(gives_up(&action, words), "{action:?}"),
             }
         }
     }
 
     #[test]
     fn the_initial_lag_check_counts_as_time_without_writes_if_no_end_offset_moved() {
-        for (at, end, task) in [
+        for (at, end, action) in [
             (2_999, 10, SwitchAction::ReadLater),
             (3_000, 10, SwitchAction::SyncOffsets),
             (9_000, 11, SwitchAction::ReadLater),
@@ -528,13 +528,13 @@ mod tests {
                 SwitchAction::CheckPermissions
             );
             assert_eq!(switch.on(Event::Allowed, ms(at)), SwitchAction::Read);
-            assert_eq!(read(&mut switch, at, [end; 3]), task, "{at} {end}");
+            assert_eq!(read(&mut switch, at, [end; 3]), action, "{at} {end}");
         }
     }
 
     #[test]
     fn quiet_before_the_confirmation_counts_only_if_no_end_offset_has_moved_since() {
-        for (quiet_for, end, task) in [
+        for (quiet_for, end, action) in [
             (3_000, 10, SwitchAction::SyncOffsets),
             (2_000, 10, SwitchAction::ReadLater),
             (9_000, 11, SwitchAction::ReadLater),
@@ -554,7 +554,7 @@ mod tests {
                 SwitchAction::CheckPermissions
             );
             assert_eq!(switch.on(Event::Allowed, ms(0)), SwitchAction::Read);
-            assert_eq!(read(&mut switch, 0, [end; 3]), task, "{quiet_for} {end}");
+            assert_eq!(read(&mut switch, 0, [end; 3]), action, "{quiet_for} {end}");
         }
     }
 
@@ -574,7 +574,7 @@ mod tests {
 
     #[test]
     fn a_switch_completes_only_when_end_offsets_match_and_have_not_moved() {
-        for (ends, task, step) in [
+        for (ends, action, step) in [
             ([10, 10, 10], SwitchAction::Stop, Compare),
             // The extra offset is a control record from an earlier stop of mirroring.
             ([10, 10, 11], SwitchAction::Stop, Compare),
@@ -589,7 +589,7 @@ mod tests {
         ] {
             let mut switch = at_compare();
             let found = read(&mut switch, 400, ends);
-            assert_eq!((found, switch.step()), (task, step), "{ends:?}");
+            assert_eq!((found, switch.step()), (action, step), "{ends:?}");
         }
     }
 
@@ -597,7 +597,7 @@ mod tests {
     fn a_switch_waits_a_limited_time_for_end_offsets_to_reach_the_state_topic() {
         // The times of the first and second comparison, the end offset in the state topic at the
         // second, and the expected action.
-        for (first_at, at, recorded, task) in [
+        for (first_at, at, recorded, action) in [
             (400, 500, 10, SwitchAction::Stop),
             (400, 5_399, 9, SwitchAction::ReadLater),
             (400, 5_400, 9, SwitchAction::Stop),
@@ -610,7 +610,7 @@ mod tests {
             assert_eq!(read(&mut switch, at, [10; 3]), SwitchAction::SyncOffsets);
             assert_eq!(switch.on(Event::OffsetsSynced, ms(at)), SwitchAction::Read);
             let second = read_recorded(&mut switch, at, [10; 3], Some(recorded));
-            assert_eq!(second, task, "{first_at} {at} {recorded}");
+            assert_eq!(second, action, "{first_at} {at} {recorded}");
             assert_eq!(switch.reason().is_some(), recorded < 10);
         }
     }
@@ -621,17 +621,17 @@ mod tests {
     fn waiting_for_end_offsets_to_reach_the_state_topic_keeps_the_step_and_its_message() {
         let mut switch = at_compare();
         for at in [400, 450, 5_399] {
-            let task = read_recorded(&mut switch, at, [10; 3], Some(9));
+            let action = read_recorded(&mut switch, at, [10; 3], Some(9));
             assert_eq!(
-                (task, switch.step()),
+                (action, switch.step()),
                 (SwitchAction::ReadLater, Commits),
                 "{at}"
             );
             let wanted = "the process that mirrors t-0 has not recorded its end offset";
             assert_eq!(switch.reason(), Some(wanted));
         }
-        let task = read_recorded(&mut switch, 5_400, [10; 3], Some(9));
-        assert_eq!(task, SwitchAction::SyncOffsets);
+        let action = read_recorded(&mut switch, 5_400, [10; 3], Some(9));
+        assert_eq!(action, SwitchAction::SyncOffsets);
     }
 
     #[test]
@@ -664,10 +664,10 @@ mod tests {
         }
         assert_eq!(read(&mut switch, 5_000, [2; 3]), SwitchAction::SyncOffsets);
         assert_eq!(switch.step(), Commits);
-        let task = read(&mut switch, 60_000, [3; 3]);
+        let action = read(&mut switch, 60_000, [3; 3]);
         assert!(
-            gives_up(&task, "eu is still receiving records in t-0"),
-            "{task:?}"
+            gives_up(&action, "eu is still receiving records in t-0"),
+            "{action:?}"
         );
     }
 

@@ -40,11 +40,11 @@ impl GroupPosition {
         let lags = own
             .clone()
             .map(|(index, at)| Some(log_ends?.get(index)?.saturating_sub(*at)));
-        let gaps = own.map(|(index, at)| Some(at.saturating_sub(*other.get(index)?)));
+        let distances = own.map(|(index, at)| Some(at.saturating_sub(*other.get(index)?)));
         Self {
             reads_on,
             lag: total(lags),
-            behind: total(gaps),
+            behind: total(distances),
         }
     }
 }

@@ -54,18 +54,18 @@ impl<T: TimePoint> State<T> {
         // The offsets below the source's log start are a prefix if the destination already has all
         // of them, or if it has no record that a consumer could have read, so that nobody misses
         // them.
-        let is_prefix = match self {
+        let is_lead_in = match self {
             Self::Aligning { unread, .. } => is_new && (*unread || cursor >= end_offset),
             _ => false,
         };
         let is_removed = logs.destination_start >= Some(end_offset);
 
-        if is_prefix && !is_removed {
+        if is_lead_in && !is_removed {
             Beginning::Prefix {
                 offsets: end_offset.saturating_sub(cursor),
                 end_offset,
             }
-        } else if !is_prefix && cursor < end_offset {
+        } else if !is_lead_in && cursor < end_offset {
             Beginning::Gap { end_offset }
         } else {
             Beginning::Record
@@ -94,9 +94,9 @@ impl<T: TimePoint> State<T> {
             // The source's log begins at the end of the prefix, so the source has none of the
             // offsets that are deleted here.
             Self::Aligning {
-                prefix: Some(prefix),
+                prefix: Some(lead_in),
                 ..
-            } => match prefix.end_offset {
+            } => match lead_in.end_offset {
                 end_offset if replicated >= end_offset => end_offset,
                 _ if replicated.saturating_sub(start) >= TRIM_EVERY => replicated,
                 _ => return None,
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn only_a_new_partition_without_consumers_fills_the_offsets_below_the_log_start() {
-        let prefix = |offsets, end_offset| Beginning::Prefix {
+        let lead_in = |offsets, end_offset| Beginning::Prefix {
             offsets,
             end_offset,
         };
@@ -151,13 +151,13 @@ mod tests {
         // starts of both logs, and what comes next.
         for (current, is_new, cursor, source, destination, next) in [
             (aligning(true, None), true, 0, 0, 0, Beginning::Record),
-            (aligning(true, None), true, 0, 50, 0, prefix(50, 50)),
+            (aligning(true, None), true, 0, 50, 0, lead_in(50, 50)),
             // The prefix is partly or completely filled.
-            (aligning(true, None), true, 20, 50, 0, prefix(30, 50)),
-            (aligning(true, None), true, 50, 50, 0, prefix(0, 50)),
+            (aligning(true, None), true, 20, 50, 0, lead_in(30, 50)),
+            (aligning(true, None), true, 50, 50, 0, lead_in(0, 50)),
             (aligning(true, None), true, 50, 50, 50, Beginning::Record),
             // Another tool copied the records, and the source has since removed some.
-            (aligning(false, None), true, 70, 50, 0, prefix(-20, 50)),
+            (aligning(false, None), true, 70, 50, 0, lead_in(-20, 50)),
             (aligning(false, None), true, 20, 50, 0, gap(50)),
             // Consumers are already reading the copy.
             (aligning(true, None), false, 20, 50, 0, gap(50)),
@@ -181,16 +181,16 @@ mod tests {
 
     #[test]
     fn expired_offsets_filled_with_empty_records_are_deleted_before_mirroring_resumes() {
-        let prefix = |offsets| Beginning::Prefix {
+        let lead_in = |offsets| Beginning::Prefix {
             offsets,
             end_offset: 50,
         };
         // The offset up to which the logs agree, the start of the destination's log, and what comes
         // next.
         for (cursor, start, next) in [
-            (20, 0, prefix(30)),
-            (20, 20, prefix(30)),
-            (50, 20, prefix(0)),
+            (20, 0, lead_in(30)),
+            (20, 20, lead_in(30)),
+            (50, 20, lead_in(0)),
             (50, 50, Beginning::Record),
         ] {
             let mut logs = Logs::default();

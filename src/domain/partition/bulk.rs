@@ -158,7 +158,7 @@ pub enum BulkTask {
     /// Find the first filler of these replicas.
     Scan(Vec<(BrokerId, Range<i64>)>),
     /// Let the stop write another control record.
-    FenceAgain,
+    AnotherBarrier,
     /// Write this stage to the state topic.
     Write(FillStage),
     /// Write MIRRORING to the state topic, and clear the stage.
@@ -268,7 +268,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
     }
 
     /// True if a stop may write its next control record now.
-    pub fn may_fence(&self) -> bool {
+    pub fn may_write_barrier(&self) -> bool {
         self.run.as_ref().is_some_and(|run| {
             run.work == PartitionWork::Stops
                 && run.is_confirmed
@@ -741,7 +741,7 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
             }
             (_, Some(end)) if self.lacks_last_record() => {
                 self.closing_offset = Some(end);
-                BulkTask::FenceAgain
+                BulkTask::AnotherBarrier
             }
             (FillStage::Closing, None) => self.observe_closing(inputs.now),
             (_, None) if inputs.is_drained => BulkTask::Write(FillStage::Closing),
@@ -756,7 +756,7 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::BulkTask::{Check, FenceAgain, Mirror, Observe, Scan, Wait, Write};
+    use super::BulkTask::{AnotherBarrier, Check, Mirror, Observe, Scan, Wait, Write};
     use super::*;
     use crate::fill::FillStage::{Cleaning, Closing, Filling};
 
@@ -1013,17 +1013,17 @@ mod tests {
             if stage == Filling {
                 assert_eq!(bulk.next(&stops(stage, None, 0)), Observe(Filling));
                 bulk.observed(Filling, Ok(Some(lag_ms)), at(0));
-                assert_eq!(bulk.may_fence(), lag_ms == 0);
+                assert_eq!(bulk.may_write_barrier(), lag_ms == 0);
             }
-            if bulk.may_fence() {
-                assert_eq!(bulk.next(&stops(stage, Some(5), 0)), FenceAgain);
-                assert!(!bulk.may_fence());
+            if bulk.may_write_barrier() {
+                assert_eq!(bulk.next(&stops(stage, Some(5), 0)), AnotherBarrier);
+                assert!(!bulk.may_write_barrier());
             }
             assert_eq!(bulk.next(&stops(stage, None, 0)), Write(Closing));
             assert_eq!(bulk.next(&stops(Closing, None, 0)), Observe(Closing));
-            assert!(!bulk.may_fence());
+            assert!(!bulk.may_write_barrier());
             bulk.observed(Closing, Ok(Some(0)), at(0));
-            assert!(bulk.may_fence());
+            assert!(bulk.may_write_barrier());
             assert_eq!(bulk.next(&stops(Closing, Some(6), 0)), Write(Cleaning));
             assert_eq!(
                 bulk.next(&stops(Cleaning, Some(6), 0)),

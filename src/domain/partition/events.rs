@@ -58,7 +58,7 @@ pub enum Event<T> {
     /// the destination.
     SourceContinued,
     /// The prefix that must be filled before the first record.
-    Prefix(Option<Prefix<T>>),
+    LeadIn(Option<Prefix<T>>),
     /// Asks to begin copying, if the logs agree and the topic is held.
     Copy,
     /// The destination has all offsets below this offset.
@@ -89,7 +89,7 @@ pub enum Event<T> {
     GiveUp(GiveUpReason),
     /// The destination has rejected the fence, so appends of a former owner can still arrive until
     /// this time.
-    FenceRefused { until: T },
+    BarrierRejected { until: T },
 }
 
 /// The time of an event, and the facts that hold at this time.
@@ -166,7 +166,7 @@ pub enum Effect<T> {
     DropQueue,
     /// Write the fence if a late request of truemirror could still be appended. Otherwise only
     /// check where the log ends.
-    Fence,
+    Barrier,
     /// Write STOPPED with the end of the destination's log.
     WriteStopped(i64),
 

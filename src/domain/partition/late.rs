@@ -167,7 +167,8 @@ mod tests {
     }
 
     #[test]
-    fn the_first_process_to_mirror_a_partition_fences_only_its_own_unacknowledged_requests() {
+    fn the_first_process_to_mirror_a_partition_needs_a_barrier_only_for_its_own_unacknowledged_requests()
+     {
         let table: [(&str, Story, bool); 9] = [
             ("a dead source", |_, _| {}, false),
             ("behind", |late, _| late.source_ends_at(50), false),

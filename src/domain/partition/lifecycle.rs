@@ -141,9 +141,9 @@ impl<T: TimePoint> Lifecycle<T> {
             // The source has a record where an earlier stop left a control record on the
             // destination. Only a new comparison shows whether both logs still agree.
             (Event::SourceContinued, state) if state.copies() && now.machine.is_positioned() => {
-                return vec![self.renew(Effect::Restart)];
+                return vec![self.replace_machine(Effect::Restart)];
             }
-            (Event::Prefix(new_prefix), State::Aligning { prefix, .. }) => *prefix = new_prefix,
+            (Event::LeadIn(lead_in), State::Aligning { prefix, .. }) => *prefix = lead_in,
             (Event::Copy, state) if state.works() => return self.copy(now),
             (Event::Acknowledged(end), _) => return self.acknowledged(end, now),
             (Event::SourceLeader { unconfirmed_since }, state) if now.recorded.is_settled() => {
@@ -181,7 +181,7 @@ impl<T: TimePoint> Lifecycle<T> {
                 stop.source_was_silent(now.time)
             }
             (Event::GiveUp(give_up_reason), _) => return self.give_up(give_up_reason),
-            (Event::FenceRefused { until }, State::Stopping { stop, .. }) => {
+            (Event::BarrierRejected { until }, State::Stopping { stop, .. }) => {
                 let end = now.machine.acknowledged_end();
                 *stop = Stop::Unfenced { end, until };
             }
@@ -197,7 +197,7 @@ impl<T: TimePoint> Lifecycle<T> {
 
     /// Returns `effect`, which replaces the append machine. First forgets the comparison and the
     /// DeleteRecords request that the old machine was waiting for.
-    fn renew(&mut self, effect: Effect<T>) -> Effect<T> {
+    fn replace_machine(&mut self, effect: Effect<T>) -> Effect<T> {
         self.state.set_incomparable(None);
         self.state.set_trim(Trim::Idle);
         effect
@@ -248,7 +248,7 @@ impl<T: TimePoint> Lifecycle<T> {
         self.state.set_trim(Trim::Idle);
 
         if let State::Aligning { prefix, .. } = &mut self.state
-            && prefix.is_some_and(|prefix| start >= prefix.end_offset)
+            && prefix.is_some_and(|lead_in| start >= lead_in.end_offset)
         {
             *prefix = None;
             return vec![Effect::Copy];
@@ -400,9 +400,9 @@ impl<T: TimePoint> Lifecycle<T> {
         }
 
         if self.state.works() {
-            vec![self.renew(Effect::Restart)]
+            vec![self.replace_machine(Effect::Restart)]
         } else {
-            vec![self.renew(Effect::EndWork), Effect::Advance]
+            vec![self.replace_machine(Effect::EndWork), Effect::Advance]
         }
     }
 
@@ -432,11 +432,11 @@ impl<T: TimePoint> Lifecycle<T> {
         is_permanent: bool,
         now: &Now<'_, T>,
     ) -> Effects<T> {
-        let is_desired = self
+        let is_to_be_mirrored = self
             .desired
             .is_some_and(|desired| desired.state != DesiredState::Stopped);
         let is_recovered = is_permanent && self.is_recovered(now);
-        if !is_desired || self.has_failed_for(reason) || is_recovered {
+        if !is_to_be_mirrored || self.has_failed_for(reason) || is_recovered {
             return Vec::new();
         }
 
@@ -554,8 +554,8 @@ impl<T: TimePoint> Lifecycle<T> {
 
             // The retry timer is ignored while a pause is desired, so a retry that is overdue is
             // scheduled again.
-            let missed = failure.retry_at().filter(|at| *at <= now.time);
-            return missed.map(Effect::RetryAt).into_iter().collect();
+            let overdue = failure.retry_at().filter(|at| *at <= now.time);
+            return overdue.map(Effect::RetryAt).into_iter().collect();
         }
 
         let unknown_reason =
@@ -623,7 +623,7 @@ impl<T: TimePoint> Lifecycle<T> {
 
         // Both values describe the state before the stop, so they are computed first.
         let give_up_reason = self.give_up_reason(now);
-        let is_countable = before != PartitionState::Failed
+        let may_count_missing = before != PartitionState::Failed
             || self.knows_recorded_failure()
             || self.differs_from.is_some();
 
@@ -639,10 +639,10 @@ impl<T: TimePoint> Lifecycle<T> {
 
         let mut effects = if !self.state.copies() {
             let mut effects = vec![Effect::LeaveBehind(give_up_reason), Effect::StandStill];
-            effects.extend(is_countable.then_some(Effect::CountMissing));
+            effects.extend(may_count_missing.then_some(Effect::CountMissing));
             effects
         } else if now.machine.is_idle() {
-            vec![Effect::CatchUp, self.renew(Effect::Restart)]
+            vec![Effect::CatchUp, self.replace_machine(Effect::Restart)]
         } else {
             vec![Effect::CatchUp, Effect::Copy, Effect::Append]
         };
@@ -698,8 +698,8 @@ impl<T: TimePoint> Lifecycle<T> {
             Task::StandStill => Effect::StandStill,
             Task::AskEnds => Effect::ReadSourceEnds,
             Task::AskUndecided(range) => Effect::ReadUndecided(range),
-            Task::LookAnew => self.renew(Effect::Restart),
-            Task::Fence => Effect::Fence,
+            Task::LookAnew => self.replace_machine(Effect::Restart),
+            Task::Fence => Effect::Barrier,
             Task::Report { end, fenced } => Effect::Report(Report::Stopped { end, fenced }),
             Task::Write { end } => Effect::WriteStopped(end),
         };
@@ -707,7 +707,7 @@ impl<T: TimePoint> Lifecycle<T> {
     }
 
     fn stop_after_error(&mut self, reason: String) -> Effects<T> {
-        let mut effects = vec![self.renew(Effect::EndWork), Effect::CountMissing];
+        let mut effects = vec![self.replace_machine(Effect::EndWork), Effect::CountMissing];
         effects.extend(self.give_up(GiveUpReason::Other(reason)));
         effects
     }
@@ -741,7 +741,7 @@ fn write_without_attempts<T>(state: PartitionState) -> Effect<T> {
 impl<T> Lifecycle<T> {
     /// Lets a stop that has written its control record write another one. The stop goes back to its
     /// `Drain` step, so that the same conditions are checked as for the first.
-    pub fn fence_again(&mut self) {
+    pub fn allow_another_barrier(&mut self) {
         if let State::Stopping {
             stop: stop @ Stop::Replicate { .. },
             ..

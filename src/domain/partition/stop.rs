@@ -235,11 +235,11 @@ impl<T: TimePoint> Stop<T> {
                     *self = Self::Fence { offset: None };
                     Task::LookAnew
                 }
-                cursor => self.fence(cursor.unwrap_or(inputs.copied), inputs),
+                cursor => self.begin_barrier(cursor.unwrap_or(inputs.copied), inputs),
             },
             Self::Fence { offset: None } if inputs.is_silent && inputs.may_decide => {
                 match inputs.cursor {
-                    Some(cursor) => self.fence(cursor, inputs),
+                    Some(cursor) => self.begin_barrier(cursor, inputs),
                     None => Task::Wait,
                 }
             }
@@ -262,7 +262,7 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    fn fence(&mut self, offset: i64, inputs: &StopInputs<T>) -> Task {
+    fn begin_barrier(&mut self, offset: i64, inputs: &StopInputs<T>) -> Task {
         // truemirror has written nothing to a replaced topic, and must not begin with a fence.
         if !inputs.is_same_topic {
             return self.end(offset, false);

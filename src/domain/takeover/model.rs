@@ -667,7 +667,7 @@ fn truncating_as_a_temporary_leader_always_returns_leadership_and_loses_no_earli
 }
 
 #[test]
-fn replicas_stay_a_prefix_of_the_source_when_truemirror_is_killed_while_acting_as_leader() {
+fn replicas_match_the_source_when_truemirror_is_killed_while_acting_as_leader() {
     let mut in_jumps = 0;
     let mut with_records = 0;
     for seed in 0..1_500 {

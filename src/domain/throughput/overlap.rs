@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// An overlapped request must follow the previous one within this time. After a longer pause, the
 /// leader's log may have changed unnoticed.
-pub const MAX_GAP: Duration = Duration::from_millis(250);
+pub const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// An overlapped request must reach the leader's log within this time, or its connection is reset.
 pub const DEADLINE: Duration = Duration::from_secs(1);

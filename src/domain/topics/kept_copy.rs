@@ -54,7 +54,7 @@ pub struct MirrorWideFacts {
 impl MirrorWideFacts {
     /// Returns the outlook of records that nobody has needed since `since_ms`.
     pub fn expiry(self, since_ms: i64) -> Outlook {
-        let keep_time = match self.keep_time() {
+        let keep_time = match self.automatic_removal_delay() {
             Ok(time) => time,
             Err(reason) => return Outlook::Kept(reason),
         };
@@ -73,7 +73,7 @@ impl MirrorWideFacts {
     }
 
     /// Fails with the reason if no copy may be removed without an operator.
-    fn keep_time(self) -> Result<Duration, KeepReason> {
+    fn automatic_removal_delay(self) -> Result<Duration, KeepReason> {
         let time = self.keep_deleted.ok_or(KeepReason::NoSetting)?;
         if self.destination_use == DestinationUse::Active {
             return Err(KeepReason::NotStandby);
@@ -128,8 +128,8 @@ impl Consumers {
     fn consumer_offsets(&self) -> impl Iterator<Item = (&Arc<str>, i64)> {
         self.offsets.iter().flat_map(|(group, offsets)| {
             offsets.iter().map(move |(partition, offset)| {
-                let place = i64::from(checksum(&format!("{group} {partition}")));
-                (group, (place << 31) ^ offset)
+                let partition_checksum = i64::from(checksum(&format!("{group} {partition}")));
+                (group, (partition_checksum << 31) ^ offset)
             })
         })
     }
@@ -168,14 +168,14 @@ impl CopyFacts<'_> {
 
         let since_ms = unneeded_since(self.kept, deleted_ms);
         match self.surroundings.expiry(since_ms) {
-            expires @ Outlook::Expires(_) => self.doubt().unwrap_or(expires),
+            expires @ Outlook::Expires(_) => self.outlook_if_needed().unwrap_or(expires),
             kept => kept,
         }
     }
 
     /// The outlook of the copy of a recreated topic that no operator has approved for removal.
     pub fn replacement(self) -> Outlook {
-        if let Err(reason) = self.surroundings.keep_time() {
+        if let Err(reason) = self.surroundings.automatic_removal_delay() {
             return Outlook::Kept(reason);
         }
         if !self.surroundings.rescues {
@@ -185,8 +185,10 @@ impl CopyFacts<'_> {
             return Outlook::Kept(KeepReason::TooLarge);
         }
 
-        let doubt = self.own_records_outlook().or_else(|| self.doubt());
-        doubt.unwrap_or(Outlook::Replacing)
+        let kept = self
+            .own_records_outlook()
+            .or_else(|| self.outlook_if_needed());
+        kept.unwrap_or(Outlook::Replacing)
     }
 
     /// The outlook of a copy that is not known to have only mirrored records.
@@ -199,7 +201,7 @@ impl CopyFacts<'_> {
     }
 
     /// The outlook of a copy that somebody may need.
-    fn doubt(self) -> Option<Outlook> {
+    fn outlook_if_needed(self) -> Option<Outlook> {
         if self.is_paused {
             return Some(Outlook::Kept(KeepReason::Paused));
         }

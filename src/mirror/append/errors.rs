@@ -47,7 +47,7 @@ pub(crate) fn failed(
                  append until it reads the state topic"
             );
             let until = Instant::now() + wait;
-            return partition.on(Event::FenceRefused { until }, cx, effects);
+            return partition.on(Event::BarrierRejected { until }, cx, effects);
         }
         AppendFailure::ForeignWriter { expected, .. } => {
             let topic_id = partition.destination_topic_id();

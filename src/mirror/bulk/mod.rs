@@ -90,7 +90,7 @@ impl BulkFills {
 
         let (tag, name) = partition.target();
         match task {
-            BulkTask::Wait | BulkTask::Mirror | BulkTask::FenceAgain => {}
+            BulkTask::Wait | BulkTask::Mirror | BulkTask::AnotherBarrier => {}
             BulkTask::Write(stage) => {
                 let topic = &name.topic;
                 let offset = partition.machine().acknowledged_end();

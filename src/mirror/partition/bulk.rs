@@ -110,7 +110,7 @@ impl Partition {
                 };
                 self.write(write, cx, effects);
             }
-            BulkTask::FenceAgain => self.lifecycle.fence_again(),
+            BulkTask::AnotherBarrier => self.lifecycle.allow_another_barrier(),
             BulkTask::Wait | BulkTask::Check | BulkTask::Observe(_) | BulkTask::Scan(_) => {}
         }
         task

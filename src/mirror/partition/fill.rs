@@ -50,7 +50,7 @@ impl Partition {
     pub(crate) fn fill_range(&self) -> Option<FillRange> {
         if let Some(prefix) = self.state().prefix() {
             let reached = self.machine.acknowledged_end().max(prefix.first_offset);
-            return Some(FillRange::between(Kind::Prefix, reached, prefix.end_offset));
+            return Some(FillRange::between(Kind::LeadIn, reached, prefix.end_offset));
         }
 
         if let (Some(hole), Some(start)) = (self.queue.next_hole(), self.logs.source_start)

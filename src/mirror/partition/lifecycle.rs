@@ -254,7 +254,7 @@ impl Partition {
                 effects.schedule(key, PartitionAction::ReadUndecided(range))
             }
             Effect::DropQueue => self.drop_queue(),
-            Effect::Fence => {
+            Effect::Barrier => {
                 self.end_copy(self.machine.acknowledged_end(), cx);
                 self.drop_queue();
                 self.fence(cx, effects);

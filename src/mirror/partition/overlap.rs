@@ -13,7 +13,7 @@ use tracing::info;
 use truemirror_config::Acks;
 use truemirror_domain::append::FillResponse;
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::throughput::overlap::{MAX_GAP, OverlapChoice, Setback};
+use truemirror_domain::throughput::overlap::{MAX_PAUSE, OverlapChoice, Setback};
 use truemirror_domain::types::LeaderEpoch;
 
 use super::Partition;
@@ -60,7 +60,7 @@ impl Partition {
         }
 
         if !self.machine.is_overlapping() {
-            self.overlap.send_before = Some(Instant::now() + MAX_GAP);
+            self.overlap.send_before = Some(Instant::now() + MAX_PAUSE);
         }
         Some(leader_epoch)
     }
@@ -87,7 +87,7 @@ impl Partition {
     /// it, or else pauses the overlap.
     pub(crate) fn continue_overlap(&mut self, cx: &Context) -> Option<(LeaderEpoch, Instant)> {
         let now = Instant::now();
-        if let Some(send_before) = self.overlap.send_before.replace(now + MAX_GAP)
+        if let Some(send_before) = self.overlap.send_before.replace(now + MAX_PAUSE)
             && now <= send_before
             && let Some((_, leader_epoch)) = self.destination.leader()
             && self.machine.overlap_epoch() == Some(leader_epoch)

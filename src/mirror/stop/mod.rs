@@ -111,7 +111,8 @@ pub(super) fn inputs(
             .is_silent(now, cx.parts.config.fetch.max_wait)
             || cx.parts.source_contact.is_down(),
         high_watermark,
-        may_decide: cx.ownership.owns(name) && (!has_fillers || partition.bulk().may_fence()),
+        may_decide: cx.ownership.owns(name)
+            && (!has_fillers || partition.bulk().may_write_barrier()),
         is_same_topic: compare_topic_ids(
             partition.destination_topic_id(),
             Some(current_topic_id),

@@ -110,7 +110,7 @@ fn changes(
         scope,
         recorded: clusters.states.copied_acls(&mirror),
         returning: returning.unwrap_or_default(),
-        claims: &claims,
+        references: &claims,
         active_topics: clusters
             .states
             .active_topics(&mirror, &clusters.mirror.topics.filter.prefix),

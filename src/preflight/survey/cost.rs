@@ -142,7 +142,7 @@ impl FillCost {
                 self.served = self.served.saturating_add(1);
                 return;
             }
-            (FillStrategy::Leave, Kind::Prefix | Kind::Gap) => {
+            (FillStrategy::Leave, Kind::LeadIn | Kind::Gap) => {
                 self.jumps = self.jumps.saturating_add(1);
                 return;
             }
@@ -150,7 +150,7 @@ impl FillCost {
             (FillStrategy::Bulk, Kind::Holes) => cost.time.saturating_mul(replicas),
             // The leader counts in full. A follower stores the batches without reading their
             // records, so it counts half.
-            (FillStrategy::Bulk, Kind::Prefix | Kind::Gap) => {
+            (FillStrategy::Bulk, Kind::LeadIn | Kind::Gap) => {
                 cost.time.saturating_mul(replicas.saturating_add(1)) / 2
             }
             (FillStrategy::Control, _) => cost.time,
@@ -266,7 +266,7 @@ impl Setup {
         let faster = self.faster(alone);
         let time = self.time(work);
 
-        let kinds = [Kind::Prefix, Kind::Gap, Kind::Holes].into_iter();
+        let kinds = [Kind::LeadIn, Kind::Gap, Kind::Holes].into_iter();
         let ranges: Vec<String> = kinds.filter_map(|kind| self.words(topic, kind)).collect();
         let replicas = counted(usize::try_from(topic.replicas).unwrap_or(0), "replica");
         let mut facts = vec![format!(
@@ -312,7 +312,7 @@ impl Setup {
         TopicCost {
             topic: Arc::clone(&topic.topic),
             time,
-            has_prefix: has(Kind::Prefix) || has(Kind::Gap),
+            has_prefix: has(Kind::LeadIn) || has(Kind::Gap),
             found: facts.join("; "),
             refusal,
         }
@@ -338,7 +338,7 @@ impl Setup {
         let limit = u64::try_from(self.fill.longest_prefix()).unwrap_or(0);
         let parts = topic.parts.iter();
         parts
-            .filter(|part| part.fill_range.kind == Kind::Prefix && part.fill_range.missing > limit)
+            .filter(|part| part.fill_range.kind == Kind::LeadIn && part.fill_range.missing > limit)
             .max_by_key(|part| part.fill_range.missing)
     }
 
@@ -354,7 +354,7 @@ impl Setup {
         let offsets = HumanCount(missing.fold(0, u64::saturating_add));
 
         let place = match kind {
-            Kind::Prefix => format!("{offsets} offsets before the first records of {partitions}"),
+            Kind::LeadIn => format!("{offsets} offsets before the first records of {partitions}"),
             Kind::Gap => {
                 format!(
                     "{offsets} offsets between the mirrored records of {partitions} and the \
@@ -367,7 +367,7 @@ impl Setup {
         Some(match (self.way(topic, longest, self.fill.method), kind) {
             (FillStrategy::Leave, _) => format!("truemirror skips {place} with a takeover"),
             (FillStrategy::Control, _) => format!("truemirror fills {place} with control records"),
-            (FillStrategy::Bulk, Kind::Prefix) => {
+            (FillStrategy::Bulk, Kind::LeadIn) => {
                 format!("truemirror fills {place} with empty records")
             }
             (FillStrategy::Bulk, Kind::Gap) => format!(
@@ -470,7 +470,7 @@ mod tests {
 
     #[test]
     fn time_and_disk_space_are_estimated_for_each_method_of_filling_unused_offsets() {
-        let prefixes = topic(Kind::Prefix, &[2_000_000_000; 6]);
+        let prefixes = topic(Kind::LeadIn, &[2_000_000_000; 6]);
         let changelog = topic(Kind::Holes, &[11_000_000; 6]);
         let gap = topic(Kind::Gap, &[1_000_000_000]);
         for (method, topic, wanted) in [
@@ -524,9 +524,9 @@ mod tests {
         // Each case has the kind of range, the missing offsets per partition, the number of
         // partitions and of hosts, and the expected seconds with three replicas.
         for (kind, missing, partitions, hosts, wanted) in [
-            (Kind::Prefix, 2_000_000_000, 1_000, 1, 400_000),
-            (Kind::Prefix, 2_000_000_000, 1_000, 4, 100_000),
-            (Kind::Prefix, 2_000_000_000, 1, 4, 200),
+            (Kind::LeadIn, 2_000_000_000, 1_000, 1, 400_000),
+            (Kind::LeadIn, 2_000_000_000, 1_000, 4, 100_000),
+            (Kind::LeadIn, 2_000_000_000, 1, 4, 200),
             (Kind::Holes, 11_000_000, 6, 3, 60),
         ] {
             let topic = TopicRanges {
@@ -539,7 +539,7 @@ mod tests {
             };
             assert_eq!(setup.topic(&topic).time.as_secs(), wanted);
         }
-        let wide = topic(Kind::Prefix, &[2_000_000_000; 1_000]);
+        let wide = topic(Kind::LeadIn, &[2_000_000_000; 1_000]);
         assert_eq!(setup(Method::Takeover).topic(&wide).time.as_secs(), 48);
     }
 
@@ -557,15 +557,15 @@ mod tests {
     fn a_source_log_start_offset_above_the_prefix_limit_is_rejected_with_a_remedy() {
         let mut low = setup(Method::Append);
         low.fill.prefix_limit = 39;
-        let cost = low.topic(&topic(Kind::Prefix, &[39, 41, 40]));
+        let cost = low.topic(&topic(Kind::LeadIn, &[39, 41, 40]));
         let part = "partition 1 has 41 of these offsets, mirror.fill.prefix_limit is 39";
         assert_has(&cost.found, &[part]);
         let raise = "raise mirror.fill.prefix_limit to 41, or exclude the topic";
         assert_eq!(cost.refusal.as_deref(), Some(raise));
-        assert_eq!(low.topic(&topic(Kind::Prefix, &[39])).refusal, None);
+        assert_eq!(low.topic(&topic(Kind::LeadIn, &[39])).refusal, None);
         assert_eq!(low.topic(&topic(Kind::Gap, &[41])).refusal, None);
 
-        let old = topic(Kind::Prefix, &[300_000_000_000; 3]);
+        let old = topic(Kind::LeadIn, &[300_000_000_000; 3]);
         let refusal = setup(Method::Append).topic(&old).refusal.unwrap();
         let lines = "[mirror.fill]\nmethod = \"takeover\"\n[destination.takeover]\n";
         assert_has(&refusal, &[lines, "prefix_limit to 300000000000"]);
@@ -575,11 +575,11 @@ mod tests {
     #[test]
     fn the_total_cost_sums_all_topics_and_suggests_the_settings_of_a_faster_method() {
         let append = setup(Method::Append);
-        assert!(append.total(&[topic(Kind::Prefix, &[40])], &[]).is_none());
+        assert!(append.total(&[topic(Kind::LeadIn, &[40])], &[]).is_none());
         let unknown = append.total(&[], &["u".into()]).unwrap();
         assert_has(&unknown.found, &["unknown for u"]);
         let topics = [
-            topic(Kind::Prefix, &[2_000_000_000; 6]),
+            topic(Kind::LeadIn, &[2_000_000_000; 6]),
             topic(Kind::Holes, &[11_000_000; 6]),
         ];
         let total = append.total(&topics, &[]).unwrap();

@@ -219,7 +219,7 @@ fn up_to_log_start(
     let state = recorded_state(clusters, &name.topic, name.partition);
     let is_first_copy = copy_end == 0 || state == Some(PartitionState::LogTruncation);
     let kind = if is_first_copy {
-        Kind::Prefix
+        Kind::LeadIn
     } else {
         Kind::Gap
     };

@@ -17,7 +17,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::planner::{Act, WaitCause};
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
-use truemirror_domain::standing::{MirrorTopicState, Standing, TopicBlocker, TopicClaims};
+use truemirror_domain::standing::{MirrorTopicState, Standing, TopicBlocker, TopicUsage};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::cleaning::is_reserved;
 use truemirror_domain::topics::configs::{OwnValues, differences};
@@ -248,7 +248,7 @@ pub(crate) async fn plan_topics(
     for (name, partitions) in requested {
         let here = clusters.destination.listing.topics.get(&name);
         let known = clusters.states.topic(&mirror, &name);
-        let mut claims = TopicClaims {
+        let mut claims = TopicUsage {
             copy: Seen::found(here.map(|here| here.topic_id)),
             reverse_mirror: there.and_then(|(there, ours)| there.mirrors_from(ours, &name).pop()),
             on_divergence: Some(clusters.mirror.policy.on_divergence),

@@ -13,7 +13,7 @@ use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::BySide;
-use truemirror_domain::standing::{Standing, TopicClaims};
+use truemirror_domain::standing::{Standing, TopicUsage};
 use truemirror_domain::state_topic::differences::{DifferenceKind, Subject};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -237,7 +237,7 @@ fn standing(facts: &MirrorFacts<'_>, name: &Arc<str>) -> Standing {
         .zip(facts.destination.cluster_id.clone())
         .and_then(|(states, id)| states.mirrors_from(&id, name).pop());
 
-    let claims = TopicClaims {
+    let claims = TopicUsage {
         copy: Seen::found(facts.destination.topic_id(name)),
         reverse_mirror,
         on_divergence: Some(facts.setup.mirror.policy.on_divergence),

@@ -23,11 +23,11 @@ use tracing::{debug, info};
 use truemirror_config::AclFilter;
 use truemirror_coordinator::Upstream;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
-use truemirror_domain::claims::AclClaims;
 use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::job_steps::{AclFacts, acl_step};
+use truemirror_domain::references::AclReferences;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -182,7 +182,7 @@ impl AclCopy {
             scope: &scope,
             recorded,
             returning,
-            claims: &claims,
+            references: &claims,
             paired,
             active_topics: model.active_topics(&context.mirror, context.source.view().prefix()),
         });
@@ -298,7 +298,7 @@ impl AclCopy {
     /// and off the list of this mirror.
     async fn leave_to_others(
         &self,
-        claims: &AclClaims,
+        claims: &AclReferences,
         unwanted: &mut BTreeSet<AclRule>,
     ) -> Result<(), AclError> {
         let claimed: Vec<_> = unwanted

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 use truemirror_config::{NameFilter, TopicFilter};
-use truemirror_domain::claims::GroupConfigClaims;
 use truemirror_domain::job_steps::group_config_step;
+use truemirror_domain::references::GroupConfigReferences;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupValue, copied_configs};
 use truemirror_domain::state_topic::state::DesiredState;
@@ -183,7 +183,7 @@ impl GroupConfigCopy {
         group: &Arc<str>,
         source_keys: &BTreeSet<Arc<str>>,
         recorded: &BTreeSet<Arc<str>>,
-    ) -> Result<GroupConfigClaims, RoundError> {
+    ) -> Result<GroupConfigReferences, RoundError> {
         let states = &self.context.states;
         record_keys(records, group, source_keys.clone()).await?;
 

@@ -13,7 +13,7 @@ use truemirror_coordinator::{Handle, Pairing, Upstream};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::BySide;
-use truemirror_domain::standing::TopicClaims;
+use truemirror_domain::standing::TopicUsage;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -224,8 +224,8 @@ impl Context {
 
     /// Returns which mirrors use, or have used, this topic name on the destination. `copy` is the
     /// topic's ID in the destination's metadata, if it exists there.
-    pub(super) fn claims(&self, topic: &Arc<str>, copy: Option<TopicId>) -> TopicClaims {
-        TopicClaims {
+    pub(super) fn claims(&self, topic: &Arc<str>, copy: Option<TopicId>) -> TopicUsage {
+        TopicUsage {
             copy: Seen::found(copy),
             on_divergence: Some(self.settings.on_divergence),
             ..self.states.model().topic_claims(&self.mirror, topic)

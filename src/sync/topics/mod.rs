@@ -78,7 +78,7 @@ use truemirror_coordinator::{Deletion, TopicSelector, Upstream};
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::side::BySide;
-use truemirror_domain::standing::TopicClaims;
+use truemirror_domain::standing::TopicUsage;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::SwitchStep;
@@ -874,7 +874,7 @@ impl TopicReconciler {
             return;
         }
 
-        let claims = TopicClaims {
+        let claims = TopicUsage {
             reverse_mirror: self.source_states.reverse_mirror(context, name),
             ..context.claims(name, copy_id)
         };

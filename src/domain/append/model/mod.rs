@@ -524,10 +524,10 @@ impl World {
             .find(|(cut, _)| *cut > cursor)
             .expect("a cut behind every offset");
         if self.expected(cursor) == Some(Content::Filler) {
-            let fences = self.rng.chance(10);
+            let writes_barrier = self.rng.chance(10);
             let leader_epoch = self.writers[writer].leader_epoch;
             let machine = &mut self.writers[writer].machine;
-            let effect = if fences {
+            let effect = if writes_barrier {
                 machine.fence()
             } else if self.faults.overlap && self.rng.chance(90) {
                 machine.fill_overlapped(end, leader_epoch)

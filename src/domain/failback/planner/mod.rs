@@ -122,7 +122,7 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
             .any(|topic| topic.lost_records_at == Some(Side::Destination)),
         has_unrecorded_command: topics
             .iter()
-            .any(|topic| topic.of_unrecorded_command_for_all() == Direction::Source),
+            .any(|topic| topic.direction_from_unrecorded_command() == Direction::Source),
     };
 
     let mut plan = Plan {
@@ -149,7 +149,7 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
 }
 
 /// The direction that all of these share, ignoring `Open`. `Open` if they differ.
-fn only_side(directions: impl Iterator<Item = Direction>) -> Direction {
+fn common_direction(directions: impl Iterator<Item = Direction>) -> Direction {
     let mut known = directions.filter(|direction| *direction != Direction::Open);
     let Some(first) = known.next() else {
         return Direction::Open;
@@ -170,7 +170,7 @@ fn direction_of_new_topics(
     topics: &[&Topic<'_>],
 ) -> Direction {
     let recorded = positions.direction();
-    let of_all_topics = only_side(topics.iter().map(|topic| topic.in_use()));
+    let of_all_topics = common_direction(topics.iter().map(|topic| topic.in_use()));
 
     // A conflict over individual topics says nothing about the others.
     let has_conflict = topics
@@ -195,13 +195,13 @@ fn direction_of_new_topics(
     // Version 0.3.0 stores a command for all topics only as a flag in each topic's state record. If
     // such topics still have the direction that it gave them, no later command for all topics has
     // run, because that would have reversed them.
-    let imported = only_side(
+    let of_old_version = common_direction(
         topics
             .iter()
-            .map(|topic| topic.of_unrecorded_command_for_all()),
+            .map(|topic| topic.direction_from_unrecorded_command()),
     );
-    if imported != Direction::Open {
-        return imported;
+    if of_old_version != Direction::Open {
+        return of_old_version;
     }
 
     if recorded != Direction::Open {
@@ -268,8 +268,9 @@ impl Pair<'_> {
         // does not count as in use there. It can then look as if all topics had moved to the
         // source. So store nothing while the reverse mirror still replicates a topic that appears
         // to be absent.
-        let is_unlisted_original =
-            |topic: &&Topic<'_>| topic.is_theirs() && topic.facts.destination.log == Log::Absent;
+        let is_unlisted_original = |topic: &&Topic<'_>| {
+            topic.is_their_turn_or_claim() && topic.facts.destination.log == Log::Absent
+        };
         if positions.direction() == Direction::Destination
             && topics.iter().any(is_unlisted_original)
         {
@@ -380,7 +381,7 @@ impl<'s> Topic<'s> {
     /// Returns the direction that this topic got from a stop of all topics with no stored command,
     /// as in version 0.3.0. Returns `Open` if there was no such stop, or a later command has
     /// reversed it.
-    fn of_unrecorded_command_for_all(&self) -> Direction {
+    fn direction_from_unrecorded_command(&self) -> Direction {
         let (site, position) = match self.in_use() {
             Direction::Source => (&self.facts.source, &self.positions.theirs),
             Direction::Destination => (&self.facts.destination, &self.positions.ours),
@@ -448,7 +449,7 @@ impl<'s> Topic<'s> {
     }
 
     /// True if the reverse mirror is replicating the topic, or has claimed it.
-    fn is_theirs(&self) -> bool {
+    fn is_their_turn_or_claim(&self) -> bool {
         let theirs = self.positions.theirs;
         theirs.phase.is_unfinished() || theirs.has_claim
     }
@@ -517,7 +518,7 @@ impl<'s> Topic<'s> {
         // of the same name. If both mirrors name each other, this was checked before the claim.
         let is_topic_that_was_left = link == Link::Mutual
             || theirs.copied_from.is_zero()
-            || is_known(
+            || is_known_topic(
                 self.facts.destination.log,
                 &[theirs.copied_from],
                 &self.facts.source,
@@ -566,7 +567,7 @@ impl<'s> Topic<'s> {
     /// Returns the commands that this site would store when it begins a new turn, if it may.
     fn next_turn(&self) -> Option<Commands> {
         let link = self.positions.link;
-        if link == Link::Unreadable || self.is_theirs() {
+        if link == Link::Unreadable || self.is_their_turn_or_claim() {
             return None;
         }
 
@@ -606,7 +607,9 @@ impl<'s> Topic<'s> {
             // A switch or failover found this topic new on the source, and mirrors it without a
             // claim before stopping it. That is safe only if the reverse mirror has never had the
             // topic, and clients have not written to the destination.
-            MirrorPhase::Adding if !self.positions.theirs.phase.has_turn() && !self.is_theirs() => {
+            MirrorPhase::Adding
+                if !self.positions.theirs.phase.has_turn() && !self.is_their_turn_or_claim() =>
+            {
                 return self.copy_unless_written();
             }
             MirrorPhase::Adding
@@ -621,7 +624,7 @@ impl<'s> Topic<'s> {
         if link == Link::Unreadable {
             return Act::Wait(WaitCause::PairUnread);
         }
-        if self.is_theirs() {
+        if self.is_their_turn_or_claim() {
             return Act::Wait(WaitCause::TheirTurn);
         }
         if self.facts.source.log == Log::Unknown || destination == Log::Unknown {
@@ -632,7 +635,7 @@ impl<'s> Topic<'s> {
         }
 
         if link == Link::OtherCluster {
-            return self.without_pair(pair);
+            return self.act_without_pair(pair);
         }
         let has_lost_turns = !ours.phase.has_turn()
             && self.facts.destination.stopped_before_deletion.is_some()
@@ -642,16 +645,16 @@ impl<'s> Topic<'s> {
         }
 
         if ours.phase.has_turn() || self.positions.theirs.phase.has_turn() {
-            self.after_stop()
+            self.act_after_stop()
         } else {
-            self.as_new_topic(pair)
+            self.act_on_new_topic(pair)
         }
     }
 
     /// Returns the action if the other site mirrors from a different cluster. A topic is not
     /// mirrored if a command has made it active at this site. Nor is it if it has records on the
     /// destination, because this site may have lost the state record of such a command.
-    fn without_pair(&self, pair: &Pair<'_>) -> Act {
+    fn act_without_pair(&self, pair: &Pair<'_>) -> Act {
         if self.positions.ours.phase == MirrorPhase::LeftToClients || self.has_unrelated_source() {
             Act::Wait(WaitCause::NoActiveCluster)
         } else if self.positions.ours.phase.has_turn() || self.recorded == Direction::Destination {
@@ -659,7 +662,7 @@ impl<'s> Topic<'s> {
         } else if pair.new_direction == Direction::Source {
             self.copy_unless_written()
         } else {
-            self.as_new_topic(pair)
+            self.act_on_new_topic(pair)
         }
     }
 
@@ -684,7 +687,7 @@ impl<'s> Topic<'s> {
 
     /// The action for a topic that at least one mirror has stopped, and that neither replicates
     /// now.
-    fn after_stop(&self) -> Act {
+    fn act_after_stop(&self) -> Act {
         let Positions { link, ours, theirs } = self.positions;
         let destination = self.facts.destination.log;
 
@@ -709,7 +712,7 @@ impl<'s> Topic<'s> {
             // Mirror only into the topic that the earlier turns used. A topic of the same name that
             // someone created to replace it was never a standby.
             Direction::Source
-                if is_known(
+                if is_known_topic(
                     destination,
                     &[ours.copied_into, theirs.copied_from],
                     &self.facts.source,
@@ -723,7 +726,7 @@ impl<'s> Topic<'s> {
 
     /// The action for a topic that was never mirrored. Mirroring never starts automatically into a
     /// log that has records, because they are not a copy.
-    fn as_new_topic(&self, pair: &Pair<'_>) -> Act {
+    fn act_on_new_topic(&self, pair: &Pair<'_>) -> Act {
         let is_only_at_source = self.facts.destination.log == Log::Absent;
         let direction = match (self.recorded, pair.new_direction) {
             (Direction::Open, default) | (_, default @ Direction::Conflict) => default,
@@ -838,7 +841,7 @@ fn site_with_lost_records(
     };
     Side::BOTH.into_iter().find(|side| {
         let remaining = positions[side.other()];
-        is_known(
+        is_known_topic(
             sites[*side].log,
             &[remaining.copied_from],
             sites[side.other()],
@@ -848,7 +851,7 @@ fn site_with_lost_records(
 
 /// True if the existing topic `log` has one of the `known` IDs from the state records. If it has no
 /// ID, or had none when the `other` site copied it, the matching name has to be enough.
-fn is_known(log: Log, known: &[TopicId], other: &Site) -> bool {
+fn is_known_topic(log: Log, known: &[TopicId], other: &Site) -> bool {
     let had_no_id = other.has_copied_without_id() && known.iter().all(|id| id.is_zero());
     log.id()
         .is_some_and(|id| had_no_id || id.is_zero() || known.contains(&id))

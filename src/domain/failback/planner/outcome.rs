@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Standby, only_side};
+use super::{Standby, common_direction};
 use crate::failback::direction::MirrorPhase;
 use crate::failback::snapshot::{Direction, Link};
 use crate::migration::acls::ActiveTopics;
@@ -223,7 +223,7 @@ impl Plan {
     /// The cluster that is authoritative for quotas and group configs. They apply to a whole
     /// cluster, so syncing them in both directions would undo changes.
     pub fn cluster_settings(&self) -> Direction {
-        match only_side(self.topics.values().map(TopicPlan::next_direction)) {
+        match common_direction(self.topics.values().map(TopicPlan::next_direction)) {
             Direction::Open => self.new_topics,
             side => side,
         }

@@ -59,14 +59,14 @@ pub(super) struct CommonLoss {
 
 #[derive(Default)]
 struct PendingMissingAccess {
-    gap: MissingAccess,
+    access: MissingAccess,
     topics: IndexSet,
 }
 
 #[derive(Default)]
 pub(super) struct Tally {
     /// The missing access found so far, by the way in which it is reported.
-    gaps: BTreeMap<LostPermission, PendingMissingAccess>,
+    missing: BTreeMap<LostPermission, PendingMissingAccess>,
     common_losses: Vec<CommonLoss>,
     /// For each kind of permission, the topics in which some application may still have it on the
     /// destination.
@@ -83,20 +83,21 @@ impl Tally {
         permissions: impl IntoIterator<Item = AclRule>,
         topics: &[Run],
     ) {
-        let open = self.gaps.entry(loss).or_default();
-        open.topics.mark(topics);
+        let pending = self.missing.entry(loss).or_default();
+        pending.topics.mark(topics);
         for needed_acl in permissions {
-            open.gap
+            pending
+                .access
                 .principals
                 .insert(Arc::clone(&needed_acl.principal));
-            open.gap.permissions.insert(needed_acl);
+            pending.access.permissions.insert(needed_acl);
         }
     }
 
     pub(super) fn lose_login(&mut self, loss: LostPermission, principal: &str, topics: &[Run]) {
-        let open = self.gaps.entry(loss).or_default();
-        open.topics.mark(topics);
-        open.gap.principals.insert(principal.into());
+        let pending = self.missing.entry(loss).or_default();
+        pending.topics.mark(topics);
+        pending.access.principals.insert(principal.into());
     }
 
     pub(super) fn lose_common_permission(&mut self, loss: CommonLoss) {
@@ -143,16 +144,16 @@ impl Tally {
             ..PermissionComparison::default()
         };
 
-        for (loss, open) in self.gaps {
-            let gap = MissingAccess {
-                topics: open.topics.names_in(topics),
-                ..open.gap
+        for (loss, pending) in self.missing {
+            let access = MissingAccess {
+                topics: pending.topics.names_in(topics),
+                ..pending.access
             };
             match loss {
-                LostPermission::Refused => comparison.refused = Some(gap),
-                LostPermission::WithoutLogin => comparison.without_login = Some(gap),
+                LostPermission::Refused => comparison.refused = Some(access),
+                LostPermission::WithoutLogin => comparison.without_login = Some(access),
                 LostPermission::Uncertain(warning) => {
-                    comparison.warnings.insert(warning, gap);
+                    comparison.warnings.insert(warning, access);
                 }
             }
         }

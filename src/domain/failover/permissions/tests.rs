@@ -222,8 +222,8 @@ proptest! {
         destination in any_acls(),
     ) {
         let comparison = compared(&source, &destination);
-        let gaps = comparison.refused.iter().chain(comparison.warnings.values());
-        let told: BTreeSet<&str> = gaps.flat_map(|gap| &gap.topics).map(|name| &**name).collect();
+        let missing = comparison.refused.iter().chain(comparison.warnings.values());
+        let told: BTreeSet<&str> = missing.flat_map(|access| &access.topics).map(|name| &**name).collect();
 
         let clusters = [authorizer(&source), authorizer(&destination)];
         let origins = [[10, 0, 0, 1], [10, 0, 0, 2], [11, 0, 0, 1]];

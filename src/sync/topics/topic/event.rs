@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::records::align::CommonRecords;
-use truemirror_domain::standing::TopicClaims;
+use truemirror_domain::standing::TopicUsage;
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::Hold;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
@@ -31,7 +31,7 @@ pub(in crate::topics) enum TopicEvent<'e> {
     BothListed {
         original: &'e TopicMetadata,
         copy: Option<&'e TopicMetadata>,
-        claims: TopicClaims,
+        claims: TopicUsage,
     },
     /// The source's metadata does not contain the topic.
     SourceMissed(Absence),

@@ -13,7 +13,7 @@ use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::side::Side;
-use truemirror_domain::standing::{Standing, TopicClaims};
+use truemirror_domain::standing::{Standing, TopicUsage};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{
@@ -288,7 +288,7 @@ impl Topic {
         context: &Arc<Context>,
         partitions: i32,
         copy: Option<&TopicMetadata>,
-        mut claims: TopicClaims,
+        mut claims: TopicUsage,
         effects: &mut Effects,
     ) {
         let name = &Arc::clone(&self.name);

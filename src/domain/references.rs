@@ -13,7 +13,7 @@ use crate::topics::desired::{ConfigChange, Values};
 
 /// The ACLs that the other mirrors claim.
 #[derive(Clone, Debug, Default)]
-pub struct AclClaims {
+pub struct AclReferences {
     /// Claimed by running mirrors, which remove an ACL when their source revokes it.
     pub following: BTreeSet<AclRule>,
     /// Claimed by mirrors that have stopped mirroring all their topics. Their clients have moved to
@@ -21,7 +21,7 @@ pub struct AclClaims {
     pub failed_over: BTreeSet<AclRule>,
 }
 
-impl AclClaims {
+impl AclReferences {
     pub fn has(&self, rule: &AclRule) -> bool {
         self.following.contains(rule) || self.failed_over.contains(rule)
     }
@@ -52,13 +52,13 @@ impl AclClaims {
 
 /// The keys of group configs that the mirrors from other sources claim, by group.
 #[derive(Clone, Debug, Default)]
-pub struct GroupConfigClaims {
+pub struct GroupConfigReferences {
     pub all: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// The keys claimed by running mirrors whose names sort before ours. Their values win.
     pub preferred: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
 }
 
-impl GroupConfigClaims {
+impl GroupConfigReferences {
     pub fn has(&self, group: &str, key: &str) -> bool {
         self.all.get(group).is_some_and(|keys| keys.contains(key))
     }
@@ -104,9 +104,9 @@ pub fn with_highest_quotas(mut source: Quotas, others: &[QuotaNotes]) -> Quotas 
     for (entity, values) in &mut source {
         for (key, value) in values {
             let name = note_name(entity, key);
-            let claimed = others.iter().filter_map(|notes| notes.get(&name));
-            let claimed = claimed.map(|claim| claim.0);
-            *value = QuotaValue(claimed.fold(value.0, f64::max));
+            let referenced = others.iter().filter_map(|notes| notes.get(&name));
+            let referenced = referenced.map(|quota| quota.0);
+            *value = QuotaValue(referenced.fold(value.0, f64::max));
         }
     }
     source
@@ -123,14 +123,14 @@ mod tests {
 
     #[test]
     fn a_mirror_co_owns_acls_of_running_mirrors_but_not_those_of_failed_over_ones() {
-        let claims = AclClaims {
+        let references = AclReferences {
             following: rules(&["new", "shared", "switched"]),
             failed_over: rules(&["switched", "switched-earlier"]),
         };
         let existing = rules(&["by-hand", "new", "shared", "switched", "switched-earlier"]);
 
         let mut changes = AclChanges::default();
-        claims.join(&existing, &rules(&["shared", "switched"]), &mut changes);
+        references.join(&existing, &rules(&["shared", "switched"]), &mut changes);
 
         let wanted = AclChanges {
             own: rules(&["new"]),
@@ -144,7 +144,7 @@ mod tests {
     fn a_mirror_does_not_undo_a_group_config_set_by_another_mirror() {
         let of_group =
             |keys: &[&str]| [("g".into(), keys.iter().map(|key| (*key).into()).collect())].into();
-        let claims = GroupConfigClaims {
+        let references = GroupConfigReferences {
             all: of_group(&["earlier", "later", "missing"]),
             preferred: of_group(&["earlier", "missing"]),
         };
@@ -161,8 +161,12 @@ mod tests {
             ("missing", Some("2"), true),
         ] {
             let change = (key.into(), value.map(Arc::from));
-            assert_eq!(claims.allows("g", &change, &here), is_allowed, "{change:?}");
-            assert!(claims.allows("other", &change, &here));
+            assert_eq!(
+                references.allows("g", &change, &here),
+                is_allowed,
+                "{change:?}"
+            );
+            assert!(references.allows("other", &change, &here));
         }
     }
 
