@@ -4,7 +4,7 @@
 //!
 //! | range | [`Method::Takeover`] | [`Method::Append`] | [`Method::ControlRecords`] |
 //! |---|---|---|---|
-//! | prefix | jump | empty records | empty records |
+//! | lead-in | jump | empty records | empty records |
 //! | gap | jump | empty records while no group reads, else control records | control records |
 //! | holes | left in the log | in bulk in the first copy of a compacted topic, else control records | control records |
 //!
@@ -94,7 +94,8 @@ pub enum FillStage {
     /// The log has no such fillers.
     #[default]
     None,
-    /// A gap is being filled with empty records, which DeleteRecords then removes.
+    /// A gap is being filled like a lead-in, with empty records that a trim then removes. The name
+    /// is released.
     Prefix,
     /// Holes are filled in bulk.
     Filling,
@@ -405,7 +406,7 @@ mod tests {
     #[test]
     fn each_fill_method_chooses_its_strategy_for_a_large_offset_range() {
         use FillStrategy::{Bulk, Control, Leave};
-        // The method, `may_lead`, `may_bulk`, and the expected strategies for a prefix, a gap and
+        // The method, `may_lead`, `may_bulk`, and the expected strategies for a lead-in, a gap and
         // holes.
         for (method, may_lead, may_bulk, wanted) in [
             (Method::Takeover, true, true, [Leave, Leave, Leave]),

@@ -34,8 +34,8 @@ pub struct AclFacts<'f> {
 }
 
 /// Returns the ACLs to create and remove on the destination. The result may still include write
-/// fences and ACLs that other mirrors claim. The sync job filters those out itself, because it must
-/// read their state records again right before it acts.
+/// fences and ACLs that other mirrors reference. The sync job filters those out itself, because it
+/// must read their state records again right before it acts.
 pub fn acl_step(facts: AclFacts<'_>) -> AclChanges {
     let scope = facts.scope;
     let wanted = scope.wanted();

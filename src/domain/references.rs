@@ -11,13 +11,13 @@ use crate::access::acls::{AclChanges, AclRule};
 use crate::access::quotas::{QuotaEntity, QuotaValue, Quotas};
 use crate::topics::desired::{ConfigChange, Values};
 
-/// The ACLs that the other mirrors claim.
+/// The ACLs that the other mirrors reference.
 #[derive(Clone, Debug, Default)]
 pub struct AclReferences {
-    /// Claimed by running mirrors, which remove an ACL when their source revokes it.
+    /// Referenced by running mirrors, which remove an ACL when their source revokes it.
     pub following: BTreeSet<AclRule>,
-    /// Claimed by mirrors that have stopped mirroring all their topics. Their clients have moved to
-    /// the destination, and need the ACLs there.
+    /// Referenced by mirrors that have stopped mirroring all their topics. Their clients have moved
+    /// to the destination, and need the ACLs there.
     pub failed_over: BTreeSet<AclRule>,
 }
 
@@ -26,9 +26,9 @@ impl AclReferences {
         self.following.contains(rule) || self.failed_over.contains(rule)
     }
 
-    /// Decides which of the `existing` ACLs this mirror claims too, and which claims it drops.
-    /// `existing` are the ACLs that the mirror needs and the destination already has, and `owned`
-    /// are its current claims.
+    /// Decides which of the `existing` ACLs this mirror references too, and which references it
+    /// drops. `existing` are the ACLs that the mirror needs and the destination already has, and
+    /// `owned` are its current references.
     pub fn join<'r>(
         &self,
         existing: impl IntoIterator<Item = &'r AclRule>,
@@ -38,8 +38,8 @@ impl AclReferences {
         for rule in existing {
             if self.failed_over.contains(rule) {
                 // The ACL must survive even if the failed-over mirror is deleted along with its
-                // claims. So this mirror drops its own claim, because no mirror removes an ACL that
-                // it has not claimed.
+                // references. So this mirror drops its own reference, because no mirror removes an
+                // ACL that it does not reference.
                 if owned.contains(rule) {
                     changes.forget.insert(rule.clone());
                 }
@@ -50,11 +50,11 @@ impl AclReferences {
     }
 }
 
-/// The keys of group configs that the mirrors from other sources claim, by group.
+/// The keys of group configs that the mirrors from other sources reference, by group.
 #[derive(Clone, Debug, Default)]
 pub struct GroupConfigReferences {
     pub all: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
-    /// The keys claimed by running mirrors whose names sort before ours. Their values win.
+    /// The keys referenced by running mirrors whose names sort before ours. Their values win.
     pub preferred: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
 }
 
@@ -79,7 +79,7 @@ impl GroupConfigReferences {
     }
 }
 
-/// The quotas that a mirror claims. Each is stored in the state topic under a name made of its
+/// The quotas that a mirror references. Each is stored in the state topic under a name made of its
 /// entity and its key.
 pub type QuotaNotes = BTreeMap<Arc<str>, QuotaValue>;
 
@@ -87,7 +87,7 @@ fn note_name(entity: &QuotaEntity, key: &str) -> Arc<str> {
     format!("{entity} {key}").into()
 }
 
-/// The claims of a mirror whose source has these quotas.
+/// The references of a mirror whose source has these quotas.
 pub fn quota_notes(source: &Quotas) -> QuotaNotes {
     let mut notes = QuotaNotes::new();
     for (entity, values) in source {
@@ -98,7 +98,7 @@ pub fn quota_notes(source: &Quotas) -> QuotaNotes {
     notes
 }
 
-/// Raises each quota of the `source` to the highest value that one of the `others` claims. All
+/// Raises each quota of the `source` to the highest value that one of the `others` references. All
 /// mirrors then set the same value, and no client gets less than on its original cluster.
 pub fn with_highest_quotas(mut source: Quotas, others: &[QuotaNotes]) -> Quotas {
     for (entity, values) in &mut source {

@@ -41,7 +41,7 @@ pub enum DecodeError {
         field: &'static str,
         /// The byte position.
         at: usize,
-        /// The elements it claims.
+        /// The elements it declares.
         count: i64,
         /// Bytes there are.
         left: usize,

@@ -10,7 +10,8 @@ use truemirror_domain::types::Codec;
 
 /// First bytes of the Java client's snappy framing.
 pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
-/// No snappy element expands more than from 3 to 64 bytes, so a block that claims more is damaged.
+/// No snappy element expands more than from 3 to 64 bytes, so a block that declares more is
+/// damaged.
 const SNAPPY_MAX_RATIO: usize = 22;
 
 /// Why bytes cannot be decompressed.

@@ -15,7 +15,7 @@ use super::records::Record;
 /// (measured).
 const MAX_RECORDS: i64 = 100_000;
 
-/// The number of encoded batches that are cached. The last batch of each prefix has its own number
+/// The number of encoded batches that are cached. The last batch of each lead-in has its own number
 /// of records, so without a limit the cache would grow with each partition.
 const CACHED_BATCHES: usize = 4;
 

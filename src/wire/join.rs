@@ -181,7 +181,7 @@ mod tests {
         records.map(Result::unwrap).collect()
     }
 
-    /// Batches of these lengths without a gap, from offset 7 on.
+    /// Batches of these lengths without a hole, from offset 7 on.
     fn batches(lengths: &[usize], options: &BatchOptions) -> Vec<RawBatch> {
         let mut next = 7;
         let one = |length: &usize| {

@@ -683,7 +683,7 @@ pub(crate) mod tests {
             );
             assert_eq!(Records::new(&batch, 17 << 20).unwrap().count(), 1);
         }
-        // 4 GiB claimed in five bytes
+        // 4 GiB declared in five bytes
         let lying = with_payload(2, 1, &[0xff, 0xff, 0xff, 0xff, 0x0f]);
         assert!(matches!(
             Records::new(&lying, usize::MAX),

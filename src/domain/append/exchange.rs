@@ -95,7 +95,7 @@ pub struct Send {
 pub struct ProducerEntry {
     /// Its current epoch.
     pub epoch: ProducerEpoch,
-    /// Sequence of its last record; `None` right after a fence.
+    /// Sequence of its last record; `None` right after an epoch barrier.
     pub last_sequence: Option<Sequence>,
     /// The largest record timestamp of its last batch, in milliseconds. The broker expires the
     /// producer based on this timestamp.
@@ -217,7 +217,7 @@ pub enum AppendFailure {
         /// Kafka error code.
         code: i16,
     },
-    /// The producer id has run out of epochs. Each fence uses one.
+    /// The producer id has run out of epochs. Each epoch barrier uses one.
     #[error(
         "producer epoch {0} of this partition is used up; its producer id needs a new generation"
     )]

@@ -18,7 +18,7 @@ use super::{
     ResumeCause, Sequence,
 };
 
-/// The highest producer epoch that is used. Epochs are int16 and rise by one for each fence. At
+/// The highest producer epoch that is used. Epochs are int16 and rise by one for each barrier. At
 /// this value the partition changes to another producer id, before the epochs run out.
 const LAST_PRODUCER_EPOCH: i16 = 32_000;
 
@@ -42,10 +42,10 @@ pub(super) enum FillStep {
 }
 
 impl AppendMachine {
-    /// Fills the hole from the cursor up to `hole_end` with control batches. Only the process that
-    /// is assigned the partition may call this. Returns `Effect::None` if a batch is in flight, or
-    /// the machine is not ready. Once it has written a fence, the machine reads the log first only
-    /// if `must_check` is set, or if the last batch may not be replicated.
+    /// Fills the hole from the cursor up to `hole_end` with control batches. Only the owner of the
+    /// partition may call this. Returns `Effect::None` if a batch is in flight, or the machine is
+    /// not ready. Once it has written a barrier, the machine reads the log first only if
+    /// `must_check` is set, or if the last batch may not be replicated.
     pub fn fill(&mut self, hole_end: i64, must_check: bool) -> Effect {
         if self.phase != AppendPhase::Ready || !self.in_flight.is_empty() || hole_end <= self.cursor
         {
@@ -66,9 +66,9 @@ impl AppendMachine {
         Effect::ReadEnd
     }
 
-    /// Fills one offset with the next producer epoch, even if the machine has already written a
-    /// fence since it last resumed. The broker then rejects everything that was sent before.
-    /// Returns `Effect::None` in the same cases as [`AppendMachine::fill`].
+    /// Writes an epoch barrier, for which "fence" is the released name, even if the machine has
+    /// already written one since it last resumed. The broker then rejects everything that was sent
+    /// before. Returns `Effect::None` in the same cases as [`AppendMachine::fill`].
     pub fn fence(&mut self) -> Effect {
         self.has_barrier = false;
         self.fill(self.cursor.saturating_add(1), true)
@@ -131,7 +131,7 @@ impl AppendMachine {
                 };
                 // The broker returns one result for all fillers of a request, so a success can hide
                 // that some were rejected. That cannot happen with a single filler, so the log need
-                // not be read, unless that filler was the fence.
+                // not be read, unless that filler was the barrier.
                 if sent == 1 && !is_barrier {
                     self.replicated_end = self.cursor.saturating_add(1);
                     return self.filled_up_to(self.replicated_end, hole_end, ends_early);

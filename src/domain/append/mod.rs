@@ -15,7 +15,7 @@
 //!     │                       end, watermark)           │  │ filled
 //!     └── responses ◄── any error ──────────────────────┤  │
 //!                                                       ▼  │
-//!                                            Filling (wait, fence, rest)
+//!                                            Filling (wait, barrier, rest)
 //! ```
 //!
 //! These rules make it safe (measured on Kafka 4.4.0, 4.0.0 and 3.9.1):
@@ -45,15 +45,15 @@
 //!   older than half the expiration time, the next batch is sent alone, as after "unknown
 //!   producer". This happens with old records, and after a long pause.
 //! - Control batches (fillers) have no sequence. So nothing else is in flight during a filler
-//!   request, and the first filler after a resume is sent alone with the next producer epoch, which
-//!   fences all earlier requests.
+//!   request, and the first filler after a resume is sent alone as an epoch barrier, after which
+//!   the broker rejects all earlier requests.
 //! - Fillers are sent only when all earlier offsets are replicated. With acks=1 a leader can lose
 //!   acknowledged records and become leader again, and a filler that was queued meanwhile would
 //!   take their offsets. Likewise, a batch is sent only when the fillers before it are replicated,
 //!   because its sequence also matches a log that has lost them. `model/overlap.rs` shows that no
 //!   check can replace either wait. `overlap.rs` is the exception, for partitions that are lagging.
 //! - Only the log end shows how many fillers were applied: the broker returns one result for
-//!   several, which can hide a rejection. A single filler after the fence is the exception. Its
+//!   several, which can hide a rejection. A single filler after the barrier is the exception. Its
 //!   success means that it is replicated, and no second one was sent.
 //! - After an unexpected outcome, nothing is sent until the high watermark has reached the log end.
 //!   Records below it can no longer be lost.
@@ -154,13 +154,13 @@ pub struct AppendMachine {
     next_sequence: Sequence,
     /// The broker has an entry for our producer id.
     broker_knows_producer: bool,
-    /// True if a batch or a fence (a filler with a bumped epoch) had the expected outcome since the
-    /// last resume. That proves that `next_sequence` matches the offset at `cursor`.
+    /// True if a batch or an epoch barrier had the expected outcome since the last resume. That
+    /// proves that `next_sequence` matches the offset at `cursor`.
     is_sequence_confirmed: bool,
     /// The largest record timestamp of the last batch sent, capped at the current time. The broker
     /// expires the producer based on it.
     last_timestamp: i64,
-    /// A control batch with the current epoch was written since the last resume.
+    /// An epoch barrier was written since the last resume, so no earlier request can still land.
     has_barrier: bool,
     /// The next offset to write, after the batches in flight.
     cursor: i64,

@@ -45,7 +45,7 @@ pub struct Member {
     pub broker_id: Option<BrokerId>,
     /// The generation of its last assignment; -1 if it never had one.
     pub generation: i32,
-    /// Partitions that it claims: assigned and not released.
+    /// Its owned partitions: assigned and not released.
     pub owned: Vec<TopicPartition>,
 }
 
@@ -58,7 +58,7 @@ pub struct Assignment {
     /// The final assignment, with all partitions.
     pub target: Shares,
     /// The assignment of this generation: the target without partitions that another member still
-    /// claims.
+    /// owns.
     pub now: Shares,
 }
 
@@ -69,22 +69,22 @@ enum PartitionKind {
     State,
 }
 
-/// Who claims to own a partition, according to [`Member::owned`].
+/// Who owns a partition, according to [`Member::owned`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NewestOwner {
     Nobody,
-    /// The member with this index has the newest claim, of this generation.
+    /// The member with this index owns it in this generation, and no member in a later one.
     Member {
         member: usize,
         generation: i32,
     },
-    /// Several members have a claim of this generation, and none is newer. None of them counts as
-    /// the owner.
+    /// Several members list it as owned in this generation, and none in a later one. None of them
+    /// counts as the owner.
     Contested(i32),
 }
 
 impl NewestOwner {
-    /// The claim after one more `member` has claimed the partition in `generation`.
+    /// The owner after one more `member` has listed the partition as owned in `generation`.
     fn with_owner(self, member: usize, generation: i32) -> Self {
         let newest = match self {
             Self::Nobody => return Self::Member { member, generation },
@@ -169,8 +169,8 @@ fn assign_within(
     to_assignment(&members, slots)
 }
 
-/// Groups the slots by their target member. A partition that another member still claims has no
-/// owner in this generation.
+/// Groups the slots by their target member. A partition that another member still owns has no owner
+/// in this generation.
 fn to_assignment(members: &[&Member], slots: Vec<Slot<'_>>) -> Assignment {
     let empty_shares = || {
         members
@@ -272,8 +272,8 @@ fn sorted_members(members: &[Member]) -> Vec<&Member> {
     members
 }
 
-/// A slot for each entry of `work`, in the same order. A claim on a partition that is not in `work`
-/// is ignored, because there is nothing to assign.
+/// A slot for each entry of `work`, in the same order. An owned partition that is not in `work` is
+/// ignored, because there is nothing to assign.
 fn slots_with_owners<'a>(members: &[&Member], work: Vec<&'a Work>) -> Vec<Slot<'a>> {
     let mut ownerships: HashMap<&TopicPartition, NewestOwner> = HashMap::with_capacity(work.len());
     for (index, member) in members.iter().enumerate() {
@@ -589,8 +589,8 @@ mod tests {
     }
 
     prop_compose! {
-        /// Members with all kinds of claims: valid ones, claims on deleted partitions and, with
-        /// `rivals`, outdated and contested ones.
+        /// Members with all kinds of owned partitions: valid ones, deleted ones and, with `rivals`,
+        /// outdated and contested ones.
         fn groups(rivals: bool)(
             work in topics(0..12),
             brokers in prop::collection::vec((brokers(), 0..3), 0..6),
@@ -814,7 +814,7 @@ mod tests {
         let work = [piece("t", 0, None), piece("t", 1, None)];
         let both: Vec<_> = work.iter().map(|w| w.partition.clone()).collect();
         let cases = [
-            // (generation and claims of m00, of m01) -> who gets 0 and 1 now
+            // (generation and owned partitions of m00, of m01) -> who gets 0 and 1 now
             ((5, &both[..1]), (3, &both[..1]), ["m00", "m01"]),
             ((3, &both[..1]), (5, &both[..1]), ["m01", "m00"]),
             ((5, &both[..1]), (5, &both[..1]), ["", "m01"]),

@@ -5,11 +5,11 @@
 use super::{Logs, State, TimePoint};
 use crate::state_topic::state::PartitionState;
 
-/// While a long prefix is being filled, its fillers are removed in steps of this many offsets,
+/// While a long lead-in is being filled, its fillers are removed in steps of this many offsets,
 /// which take 6 MB. Brokers free only whole segments, so smaller steps would not help.
 const TRIM_EVERY: i64 = 10_000_000;
 
-/// The offsets below a source's log start offset. They are filled, and then removed.
+/// The lead-in of a copy, for which `Prefix` is the released name. It is filled, and then removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prefix<T> {
     /// The destination offset at which filling began.
@@ -25,7 +25,7 @@ pub struct Prefix<T> {
 pub enum Beginning {
     /// The next record of the source; nothing has to be filled before it.
     Record,
-    /// Fillers for a prefix.
+    /// Fillers for the lead-in.
     Prefix {
         /// The number of offsets to fill.
         offsets: i64,
@@ -51,7 +51,7 @@ impl<T: TimePoint> State<T> {
             return Beginning::Record;
         };
 
-        // The offsets below the source's log start are a prefix if the destination already has all
+        // The offsets below the source's log start are a lead-in if the destination already has all
         // of them, or if it has no record that a consumer could have read, so that nobody misses
         // them.
         let is_lead_in = match self {
@@ -72,7 +72,7 @@ impl<T: TimePoint> State<T> {
         }
     }
 
-    /// Like [`State::beginning`], for a gap that is handled the same way as a prefix: it is filled
+    /// Like [`State::beginning`], for a gap that is handled the same way as a lead-in: it is filled
     /// with empty records, and then everything up to its end is deleted. The state topic says when
     /// this was chosen, which happens only if no group reads the records before the gap.
     #[doc(hidden)]
@@ -91,7 +91,7 @@ impl<T: TimePoint> State<T> {
         let replicated = logs.destination_high_watermark?;
 
         let new_start = match self {
-            // The source's log begins at the end of the prefix, so the source has none of the
+            // The source's log begins at the end of the lead-in, so the source has none of the
             // offsets that are deleted here.
             Self::Aligning {
                 prefix: Some(lead_in),
@@ -107,7 +107,7 @@ impl<T: TimePoint> State<T> {
             Self::Copying { .. } if recorded == PartitionState::Mirroring => {
                 logs.source_start?.min(replicated)
             }
-            // Mirroring is stopping, and the log has nothing but the fillers of a prefix, which
+            // Mirroring is stopping, and the log has nothing but the fillers of a lead-in, which
             // consumers should not see.
             Self::Stopping {
                 only_prefix: true, ..
@@ -152,7 +152,7 @@ mod tests {
         for (current, is_new, cursor, source, destination, next) in [
             (aligning(true, None), true, 0, 0, 0, Beginning::Record),
             (aligning(true, None), true, 0, 50, 0, lead_in(50, 50)),
-            // The prefix is partly or completely filled.
+            // The lead-in is partly or completely filled.
             (aligning(true, None), true, 20, 50, 0, lead_in(30, 50)),
             (aligning(true, None), true, 50, 50, 0, lead_in(0, 50)),
             (aligning(true, None), true, 50, 50, 50, Beginning::Record),

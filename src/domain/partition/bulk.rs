@@ -157,7 +157,7 @@ pub enum BulkTask {
     Observe(FillStage),
     /// Find the first filler of these replicas.
     Scan(Vec<(BrokerId, Range<i64>)>),
-    /// Let the stop write another control record.
+    /// Let the stop write another epoch barrier.
     AnotherBarrier,
     /// Write this stage to the state topic.
     Write(FillStage),
@@ -267,7 +267,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
         self.run.as_ref().map_or(Gate::Open, |run| run.gate)
     }
 
-    /// True if a stop may write its next control record now.
+    /// True if a stop may write its next epoch barrier now.
     pub fn may_write_barrier(&self) -> bool {
         self.run.as_ref().is_some_and(|run| {
             run.work == PartitionWork::Stops

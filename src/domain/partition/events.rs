@@ -57,7 +57,7 @@ pub enum Event<T> {
     /// The source has a new record at the offset where an earlier stop wrote its control record on
     /// the destination.
     SourceContinued,
-    /// The prefix that must be filled before the first record.
+    /// The lead-in that must be filled before the first record.
     LeadIn(Option<Prefix<T>>),
     /// Asks to begin copying, if the logs agree and the topic is held.
     Copy,
@@ -87,8 +87,8 @@ pub enum Event<T> {
     SourceUnresponsive,
     /// The stop continues without the last records.
     GiveUp(GiveUpReason),
-    /// The destination has rejected the fence, so appends of a former owner can still arrive until
-    /// this time.
+    /// The destination has rejected the epoch barrier, so appends of a former owner can still
+    /// arrive until this time.
     BarrierRejected { until: T },
 }
 
@@ -164,8 +164,8 @@ pub enum Effect<T> {
     /// Drop the queued batches, and fetch again from the end of the destination's log. Nothing is
     /// lost, because the source still has them.
     DropQueue,
-    /// Write the fence if a late request of truemirror could still be appended. Otherwise only
-    /// check where the log ends.
+    /// Write an epoch barrier if a late request of truemirror could still be appended. Otherwise
+    /// only check where the log ends.
     Barrier,
     /// Write STOPPED with the end of the destination's log.
     WriteStopped(i64),

@@ -45,7 +45,7 @@ impl Cause {
 pub struct Failure<T> {
     /// The reason, as the state topic stores it.
     pub reason: String,
-    /// How the failure ends.
+    /// How the failure ends. The name is released.
     pub way_out: Recovery<T>,
     /// The failure has been written to the state topic. So if the state topic shows a state other
     /// than FAILED, that state is newer than the failure.

@@ -26,7 +26,7 @@ pub enum State<T> {
     Aligning {
         /// The destination has no record that a consumer could have read.
         unread: bool,
-        /// The prefix that is filled first, and then removed.
+        /// The lead-in, which is filled first, and then removed.
         prefix: Option<Prefix<T>>,
         /// Why both logs cannot be compared now.
         incomparable: Option<Incomparable<T>>,
@@ -53,7 +53,7 @@ pub enum State<T> {
     Stopping {
         /// The current step.
         stop: Stop<T>,
-        /// The destination has nothing but the fillers of a partly filled prefix. Consumers should
+        /// The destination has nothing but the fillers of a partly filled lead-in. Consumers should
         /// not see them, so they are removed.
         only_prefix: bool,
         /// Why both logs cannot be compared now.
@@ -72,7 +72,8 @@ pub enum After {
     Pause,
     /// Another process takes the partition over.
     Leave,
-    /// The partition becomes FAILED, because truemirror recreates its destination topic.
+    /// The partition becomes FAILED, so that the coordinator may repair its topic. The name is
+    /// released.
     StandAside,
 }
 
@@ -143,7 +144,7 @@ impl<T: TimePoint> State<T> {
         matches!(self, Self::Draining { .. } | Self::Stopping { .. })
     }
 
-    /// The prefix that is being filled and removed.
+    /// The lead-in that is being filled and removed.
     pub fn prefix(&self) -> Option<Prefix<T>> {
         match self {
             Self::Aligning { prefix, .. } => *prefix,
@@ -509,7 +510,7 @@ mod tests {
             trim: Trim::Idle,
         };
         // The state, the state before STOPPING, whether the last records are copied, and whether
-        // the destination has only a prefix.
+        // the destination has only a lead-in.
         for (current, before, copies, only_prefix) in [
             (State::aligning().copying(), Mirroring, true, false),
             (State::aligning().copying(), EpochFencing, true, false),

@@ -42,21 +42,21 @@ pub enum Stop<T> {
     },
     /// Nothing more is fetched or sent, and the last responses are awaited.
     Drain,
-    /// The fence is being written, or the end of the log is being checked.
+    /// The epoch barrier is being written, or the end of the log is being checked.
     Fence {
         /// Its offset; `None` until the end of the destination's log is known.
         offset: Option<i64>,
     },
-    /// The destination has rejected the fence, so the stop waits until no late append can arrive.
+    /// The destination has rejected the barrier, so the stop waits until no late append can arrive.
     Unfenced {
         /// The end of the destination's log, exclusive.
         end: i64,
         /// Appends of a process that mirrored the partition earlier can arrive until this time.
         until: T,
     },
-    /// The fence is written, but not replicated yet.
+    /// The barrier is written, but not replicated yet.
     Replicate {
-        /// The next offset after the fence.
+        /// The next offset after the barrier.
         end: i64,
     },
     /// STOPPED is being written.
@@ -117,11 +117,11 @@ pub struct StopInputs<T> {
     pub source_is_silent: bool,
     /// The destination's high watermark.
     pub high_watermark: Option<i64>,
-    /// This process certainly still has the partition assigned. A fence has no sequence number, so
-    /// the broker could not reject one from a process that has lost the partition.
+    /// This process certainly still has the partition assigned. An epoch barrier has no sequence
+    /// number, so the broker could not reject one from a process that has lost the partition.
     pub may_decide: bool,
     /// The destination topic has not been replaced by another of the same name. A replaced topic
-    /// needs no fence, because truemirror writes nothing to it.
+    /// needs no barrier, because truemirror writes nothing to it.
     pub is_same_topic: bool,
     /// The state topic has STOPPING, and no write of the partition's state is waiting or in flight.
     pub may_write: bool,
@@ -148,9 +148,11 @@ pub enum Task {
     AskUndecided(Range<i64>),
     /// Give up on the last records, because the source sends none.
     GiveUp,
-    /// Ask the destination where its log ends. The source no longer matters.
+    /// Resume: ask the destination where its log ends. The source no longer matters. The name is
+    /// released.
     LookAnew,
-    /// Write the fence if a late append is still possible. Otherwise only check where the log ends.
+    /// Write an epoch barrier if a late append is still possible. Otherwise only check where the
+    /// log ends.
     Fence,
     /// The partition is stopped. Report it.
     Report {
@@ -227,9 +229,9 @@ impl<T: TimePoint> Stop<T> {
                 *ask_at = None;
                 Task::AskUndecided(inputs.copied..*end)
             }
-            // The fence invalidates no request of this process, because all responses have arrived.
-            // `may_decide` ensures that it does not fence a process that has since been assigned
-            // the partition either.
+            // The barrier invalidates no request of this process, because all responses have
+            // arrived. `may_decide` ensures that it does not shut out a process that has since been
+            // assigned the partition either.
             Self::Drain if inputs.is_silent && inputs.may_decide => match inputs.cursor {
                 None if inputs.is_same_topic => {
                     *self = Self::Fence { offset: None };
@@ -263,7 +265,7 @@ impl<T: TimePoint> Stop<T> {
     }
 
     fn begin_barrier(&mut self, offset: i64, inputs: &StopInputs<T>) -> Task {
-        // truemirror has written nothing to a replaced topic, and must not begin with a fence.
+        // truemirror has written nothing to a replaced topic, and must not begin with a barrier.
         if !inputs.is_same_topic {
             return self.end(offset, false);
         }
@@ -325,7 +327,7 @@ impl<T: TimePoint> Stop<T> {
         }
     }
 
-    /// Called when the end of the destination's log was read again. The fence may not have been
+    /// Called when the end of the destination's log was read again. The barrier may not have been
     /// appended, so the `Fence` step starts over.
     pub fn resumed(&mut self) {
         if let Self::Fence { offset } = self {
@@ -334,7 +336,7 @@ impl<T: TimePoint> Stop<T> {
     }
 
     /// Called when the destination has acknowledged all offsets below `end`. If they include the
-    /// fence, the stop goes on to wait for its replication.
+    /// barrier, the stop goes on to wait for its replication.
     pub fn acknowledged(&mut self, end: i64) {
         if let Self::Fence {
             offset: Some(offset),
@@ -346,7 +348,7 @@ impl<T: TimePoint> Stop<T> {
     }
 
     /// Called when the `AppendMachine` has nothing left to do, and the log ends at `end`. If that
-    /// is where the fence would have gone, none was needed, and the machine has only checked the
+    /// is where the barrier would have gone, none was needed, and the machine has only checked the
     /// log. The stop then goes on as well.
     #[doc(hidden)]
     pub fn checked(&mut self, end: i64) {
@@ -473,7 +475,7 @@ mod tests {
         assert_eq!(stop.next(&inputs), Task::Fence);
         assert_eq!(stop.next(&inputs), Task::Wait, "written once");
         // The acknowledgement of the last records can come late, and must not count as that of the
-        // fence.
+        // barrier.
         stop.acknowledged(25);
         assert_eq!(stop, Stop::Fence { offset: Some(25) });
         stop.acknowledged(26);

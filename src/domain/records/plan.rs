@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn the_actions_for_a_fetch_response_cover_every_offset_exactly_once() {
-        // Every short combination of lengths, gaps and flags.
+        // Every short combination of lengths, holes and flags.
         for code in 0..4_096_i32 {
             let mut base = 0;
             let batches: Vec<BatchHeader> = (0..4)

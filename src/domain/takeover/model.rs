@@ -302,8 +302,8 @@ impl Replica {
         }
     }
 
-    /// True if the log is a prefix of the source's. It may have records that the source's retention
-    /// has removed only if it has no later ones.
+    /// True if the log matches the source's as far as it reaches. It may have records that the
+    /// source's retention has removed only if it has no later ones.
     fn is_prefix(&self) -> bool {
         let start = self.start;
         let end = self.end();

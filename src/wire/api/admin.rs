@@ -1,7 +1,7 @@
 //! The Kafka requests that carry no records, such as those for metadata, topics, configs, ACLs and
 //! consumer offsets. Their message types come from the kafka-protocol crate; this file adapts them
 //! to our codec and lists the versions in use. Decode only responses from configured brokers with
-//! them, because that crate's decoder allocates as much memory as a count in the message claims.
+//! them, because that crate's decoder allocates as much memory as a count in the message declares.
 //!
 //! `default()` of these messages leaves a nullable field empty, not null. An empty name filter
 //! matches nothing.

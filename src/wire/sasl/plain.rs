@@ -37,7 +37,7 @@ pub enum PlainError {
 
 /// The user name and password that a client sends. They are not verified yet.
 pub struct Login {
-    /// The user name that the client claims.
+    /// The user name that the client presents.
     pub username: String,
     /// The password that the client sends.
     pub password: Zeroizing<String>,

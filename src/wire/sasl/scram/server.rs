@@ -32,7 +32,7 @@ struct Challenge {
 }
 
 impl ScramServer {
-    /// Reads client-first. Returns the exchange and the user name that the client claims.
+    /// Reads client-first. Returns the exchange and the user name that the client presents.
     ///
     /// As in Kafka, a client must not ask for channel binding, and an authorization id must be the
     /// user name. Extensions are skipped, among them Kafka's `tokenauth`.
