@@ -105,32 +105,43 @@ impl RescueDue {
 }
 
 impl Destruction {
+    /// Decides whether the action may run.
     pub const fn passage(self) -> Passage {
         let is_harmless = match self {
+            // An approval allows the removal from the topic. The records are still saved.
             Self::Repair {
                 unpermitted_records: 0,
                 rescues: true,
             } => {
                 return Passage::AfterRescue(RescueDue(()));
             }
+            // Approved records go unsaved only with `rescue = false`. A rescue does not replace
+            // the approval.
             Self::Repair {
                 unpermitted_records,
                 ..
             } => unpermitted_records == 0,
+            // Only a log start that the source has advanced while it was active shows that its
+            // applications or its retention meant to delete the records.
             Self::LogStart {
                 source_start,
                 kept_below,
             } => source_start > kept_below,
+            // No record that only this cluster has lies below `checked_end`.
             Self::Trim {
                 new_start,
                 checked_end,
             } => new_start <= checked_end,
+            // The brokers then delete no record that the source topic would keep.
             Self::SizeLimit { limit, needed } => limit >= needed,
+            // The active cluster had all of these records, and deleted them with their topic.
+            // Operators have had the time of `keep_deleted` to undo that.
             Self::Expiry {
                 own_records,
                 expires_ms,
                 now_ms,
             } => matches!(own_records, Some(0)) && now_ms >= expires_ms,
+            // An operator will follow the advice, and nothing rescues the records first.
             Self::AdvisedDeletion { own_records } => matches!(own_records, Some(0)),
         };
 

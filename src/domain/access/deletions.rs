@@ -1,6 +1,10 @@
 //! Plans the DeleteAcls requests that remove a set of deny ACLs. The controller scans all ACLs of
 //! the cluster for each filter, so a filter for each ACL can keep it busy for minutes. A filter may
 //! leave the topic or the principal open instead, if it then still matches nothing else.
+//!
+//! That is checked against a listing, so such a filter can also match an ACL that somebody has
+//! created since. The response names the removed ACLs, and the caller creates any such ACL again
+//! (`sync/access/denials.rs`).
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::Arc;
@@ -62,6 +66,8 @@ fn fewest_filters(rules: &BTreeSet<AclRule>, existing: &BTreeSet<AclRule>) -> Ve
             matches.entry(filter).or_default().push(rule);
         }
     }
+    // Drop each filter that would also remove an ACL that must stay. A filter with both a topic and
+    // a principal matches a single ACL, so every rule keeps at least that filter.
     for filter in existing.difference(rules).flat_map(filters_that_match) {
         if filter.topic.is_none() || filter.principal.is_none() {
             matches.remove(&filter);

@@ -32,7 +32,7 @@ pub(super) enum FillStep {
     Checking { after_quiet_period: bool },
     /// Waits out the quiet period, during which late requests may arrive.
     QuietPeriod,
-    /// Fillers are in flight; `is_barrier` is true for the one with the raised epoch.
+    /// Fillers are in flight. An epoch barrier is sent alone.
     Sent { is_barrier: bool },
     /// Fillers are in flight that were sent without waiting for replication (see `overlap.rs`). The
     /// driver reads the log end until it shows them.
@@ -192,9 +192,9 @@ impl AppendMachine {
         }
     }
 
-    /// Sends one filler with the next producer epoch. The broker then rejects all earlier requests
-    /// that are still on their way. That loses nothing: the log was just seen to end at the cursor,
-    /// and later records are sent with the new epoch.
+    /// Sends the epoch barrier. The broker then rejects all earlier requests that are still on
+    /// their way. That loses nothing: the log was just seen to end at the cursor, and later records
+    /// are sent with the new epoch.
     fn send_barrier(&mut self, hole_end: i64, ends_early: bool) -> Effect {
         if self.epoch.0 >= LAST_PRODUCER_EPOCH {
             return self.fail(AppendFailure::EpochsUsedUp(self.epoch.0));
@@ -256,6 +256,8 @@ impl AppendMachine {
         }
 
         match step {
+            // Fillers land wherever the log ends, so they are sent only if it ends at the cursor,
+            // stays there for the quiet period, and is replicated.
             FillStep::Checking { .. } if log_end != self.cursor => self.resume_after_fill(),
             FillStep::Checking { .. } if ends_early => {
                 self.filled_up_to(log_end, hole_end, ends_early)

@@ -120,6 +120,7 @@ enum AppendPhase {
     },
 }
 
+/// A batch that was sent. It stays in flight until it and all earlier batches are acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct InFlight {
     span: Span,
@@ -337,6 +338,8 @@ impl AppendMachine {
             return Err(Effect::None);
         }
 
+        // Skipping the batch would lose its records, so the partition fails, once the batches in
+        // flight have their responses.
         if batch.size_bytes > self.config.max_batch_bytes {
             self.rejection = Some(AppendFailure::TooLarge {
                 offset: batch.first_offset,
@@ -348,6 +351,7 @@ impl AppendMachine {
         }
 
         if let Some(overlap) = self.overlap {
+            // The batch may not join the overlap, so the log must be replicated first.
             if overlap.is_closed || !self.fits_overlap(batch.end_offset) {
                 return Err(self.check_end());
             }
@@ -427,6 +431,7 @@ impl AppendMachine {
             } if base_offset < first_offset && self.overlap.is_some() => {
                 self.handle_unexpected(index, ResumeCause::FillDoubt)
             }
+            // The batch is in the log at other offsets than at the source. No retry can undo that.
             Response::Appended {
                 base_offset,
                 repeated: false,
@@ -443,6 +448,8 @@ impl AppendMachine {
                 self.unconfirmed_end = None;
                 self.acknowledge()
             }
+            // The broker has dropped the batch as a duplicate, perhaps of another batch with the
+            // same sequences. So it does not count as appended.
             Response::Appended { repeated: true, .. } => {
                 self.handle_unexpected(index, ResumeCause::Repeated)
             }
@@ -668,7 +675,6 @@ impl AppendMachine {
 
         match comparison {
             Comparison::Equal => self.become_ready(entry, end),
-
             Comparison::Differs { reason, offset } => {
                 self.fail(AppendFailure::Differs { reason, offset })
             }
@@ -681,6 +687,7 @@ impl AppendMachine {
         self.broker_knows_producer = entry.is_some();
         self.epoch = entry.map_or(ProducerEpoch(0), |entry| entry.epoch);
         self.last_timestamp = entry.map_or(0, |entry| entry.last_timestamp);
+        // An entry without a last sequence follows an epoch barrier, which restarts the sequences.
         self.next_sequence = match entry {
             None => Sequence::of_offset(end),
             Some(entry) => entry.last_sequence.map_or(Sequence(0), |last| last.plus(1)),

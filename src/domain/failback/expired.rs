@@ -1,5 +1,6 @@
 //! Finds records that are lost after a failover: those that the former active cluster never
-//! mirrored, and then deleted before truemirror could save them in a rescue topic.
+//! mirrored, and then deleted before truemirror could save them in a rescue topic. This file only
+//! reports the loss, and removes nothing.
 
 use std::ops::Range;
 

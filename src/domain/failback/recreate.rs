@@ -1,6 +1,8 @@
 //! The state machine that repairs a destination topic that has diverged from its source. Depending
 //! on `on_divergence`, the topic is either deleted and mirrored again from the beginning, or
-//! truncated to the records that the source has. This file only picks the next step.
+//! truncated to the records that the source has. This file only picks the next step. To carry out
+//! `Delete` or `Truncate`, the caller also needs a `Standby` from the planner and a `Clearance`
+//! from the gate.
 //!
 //! The coordinator runs the repair, and its *mark* is a flag in the topic's state record. It
 //! communicates with the owners through state records. FAILED and LOG_TRUNCATION (compare both
@@ -137,7 +139,7 @@ pub struct Inputs<'a> {
     pub desired: DesiredState,
     /// The topic id of the mark, if the topic is marked.
     pub marked: Option<TopicId>,
-    /// The id of the existing destination topic.
+    /// The id of the existing destination topic. The name is released.
     pub there: Option<TopicId>,
     /// The recorded states by partition.
     pub partitions: &'a [(i32, PartitionValue)],
@@ -192,14 +194,18 @@ pub fn next(inputs: &Inputs<'_>) -> Next {
             begin(existing, inputs.partitions)
         }
         (None, _) => Next::Nothing,
+        // The marked topic is deleted. The repair completes even if it is no longer wanted, because
+        // there is nothing left to keep.
         (Some(_), None) => Next::Create,
         // The marked topic is gone. Its successor of the same name is never deleted under the old
         // mark.
         (Some(marked), Some(existing)) if marked != existing => Next::Take { topic_id: existing },
         (Some(topic_id), Some(_)) if !may_repair => Next::Withdraw { topic_id },
         (Some(topic_id), Some(_)) => {
-            // Deleting or truncating is safe only when no owner is appending. That holds once every
-            // owner has recorded FAILED for the marked topic.
+            // Deleting or truncating is safe only when no owner is appending. An owner records
+            // FAILED for the marked topic only after it has ended its appends, and does not start
+            // again while the mark is there. The caller also waits for requests that are still on
+            // their way.
             let has_failed_for_mark = |value: &PartitionValue| {
                 divergence(value)
                     .is_some_and(|divergence| divergence.destination_topic_id == topic_id)
@@ -217,6 +223,8 @@ pub fn next(inputs: &Inputs<'_>) -> Next {
     }
 }
 
+/// Begins a repair if a partition differs in the topic with this ID. A divergence that was recorded
+/// for an earlier topic of the same name does not count.
 fn begin(topic_id: TopicId, partitions: &[(i32, PartitionValue)]) -> Next {
     // A switch or failover that is stopping a partition must complete first.
     let stopping = |value: &PartitionValue| value.state == PartitionState::Stopping;

@@ -52,7 +52,8 @@ pub enum RepairGuard {
 }
 
 impl DivergenceFacts {
-    /// Why these records must be kept; `None` if these facts allow a repair.
+    /// Why these records must be kept; `None` if these facts allow a repair. The caller finds the
+    /// other guards, `Written` and `NoCommand`, and the repair must still pass the gate.
     pub fn repair_guard(self) -> Option<RepairGuard> {
         // The source began as an incomplete copy of this topic, so a repair would remove the only
         // instance of the records that it never received.

@@ -1,6 +1,6 @@
-//! The state machine of a planned switch. From the end offsets on both clusters, it decides when
-//! producers have stopped and every record is mirrored, so that mirroring can stop without loss.
-//! The caller performs each requested action, and passes the result back as an event.
+//! The state machine of a switch. From the end offsets on both clusters, it decides when producers
+//! have stopped and every record is mirrored, so that mirroring can stop without loss. The caller
+//! performs each requested action, and passes the result back as an event.
 //!
 //! The steps check the lag and permissions, wait until the source is quiet, wait for the last
 //! records, sync the consumer offsets, and compare the end offsets once more:
@@ -9,6 +9,14 @@
 //! Check ──► Quiet ──► Records ──► Commits ──► Compare ──► Stop
 //!             ▲──────────┴───────────────────────┘ an end of the source has moved
 //! ```
+//!
+//! The stop loses nothing, because `Compare` reads the end offsets after the consumer offsets were
+//! synced, and finds that no end has moved, that nothing is undecided, and that the destination has
+//! replicated every offset. Only a write fence keeps producers from writing after that read.
+//! Records that they still write are late writes, which the source watch reports.
+//!
+//! `Commits` is the released name of the step that syncs the consumer offsets. The caller runs the
+//! steps from `Stop` on.
 //!
 //! The end offsets that prove the source quiet are kept only in memory. If another process takes
 //! over the switch, it therefore goes back to `Quiet`, and again sets the write fence.
@@ -252,6 +260,7 @@ impl Progress {
                 return SwitchAction::GiveUp(reason);
             }
             Event::Unresponsive(reason) | Event::Waiting(reason) => {
+                // Groups can commit offsets during the wait, so an earlier sync no longer counts.
                 self.step = self.step.min(SwitchStep::Commits);
                 self.wait(reason)
             }
@@ -272,11 +281,14 @@ impl Progress {
                     SwitchAction::Read
                 }
             }
+            // The quiet period starts again, because a request that was authorized before the fence
+            // can still be appended.
             Event::Fenced => {
                 self.is_fenced = true;
                 self.baseline = None;
                 SwitchAction::Read
             }
+            // The new topics have neither a fence nor a baseline.
             Event::Added => {
                 self.step = self.step.min(SwitchStep::Quiet);
                 self.is_fenced = false;
@@ -290,6 +302,8 @@ impl Progress {
             }
         };
 
+        // A switch that has run out of time aborts, even if it could stop now. A reason to give up
+        // is kept, because it says more than the timeout.
         match action {
             SwitchAction::GiveUp(_) => action,
             _ if now >= self.timeout => self.timed_out(),
@@ -353,6 +367,7 @@ impl Progress {
             return self.restart_quiet(&names, logs, now);
         }
 
+        // An open transaction may still commit, and a stop would treat it as aborted.
         if let Some(undecided) = Laggards::find(&logs, |_, ends| ends.stable < ends.end) {
             self.step = SwitchStep::Quiet;
             return self.wait(undecided.undecided_reason(&self.source));
@@ -363,8 +378,8 @@ impl Progress {
             return SwitchAction::ReadLater;
         }
 
-        // The destination may be one offset ahead, because truemirror may have appended a control
-        // record when it last stopped mirroring this partition.
+        // The destination may be one offset ahead, because truemirror may have appended an epoch
+        // barrier when it last stopped mirroring this partition.
         let differs =
             |ends: &SwitchEnds| !(ends.end..=ends.end.saturating_add(1)).contains(&ends.copied);
         if let Some(unequal) = Laggards::find(&logs, |_, ends| differs(ends)) {

@@ -4,6 +4,27 @@
 //!
 //! It moves the partition from the state *recorded* in the state topic towards the state that the
 //! operator *desires*: mirroring, paused or stopped.
+//!
+//! # A stop
+//!
+//! A switch and a failover look the same to a partition:
+//!
+//! - `reconcile` sees that a stop is desired, and writes STOPPING. Once that is recorded,
+//!   `begin_stop` chooses the first step.
+//! - A partition that was being mirrored copies the source's last records. If the source is down or
+//!   an error occurs, `give_up` continues without them. They stay on the source, and the operator
+//!   is told.
+//! - `continue_stop` runs the steps of `stop.rs`: await the last responses, write an epoch barrier
+//!   if a request could still arrive, and wait for replication.
+//! - The owner writes STOPPED with the end of the log. The coordinator then makes the topic
+//!   writable.
+//!
+//! # Released names
+//!
+//! `After::StandAside` means "wait for a repair", `Task::LookAnew` "resume", and `Next::BeginAnew`
+//! "compare the logs as for a new partition". `Task::Fence`, `Stop::Unfenced` and `fenced` are
+//! about the epoch barrier, `prefix` is the lead-in, and `way_out` says how a failure ends.
+//! `FillStage::Prefix` means that a gap is being filled.
 
 use super::events::{Effect, Event, FailureReport, GiveUpReason, Now, Report};
 use super::failure::{Cause, Failure, Recovery};
@@ -90,9 +111,13 @@ impl<T: TimePoint> Lifecycle<T> {
         match (event, &mut self.state) {
             // Events about the owner, the state topic and failures.
             (Event::Assigned { is_replaced }, _) => return self.assigned(is_replaced, now),
+            // The partition is released only after its last responses, so that the requests of two
+            // owners are not in flight together.
             (Event::Revoked, state) if !state.leaves() => return self.drain(After::Leave),
             (Event::Desired(desired), _) => self.desired = Some(desired),
             (Event::Read, _) => {
+                // A new owner continues the backoff of the previous one. A negative offset is no
+                // divergence of this partition: it has only waited for a repair.
                 self.attempts = u32::try_from(recorded.retry_attempt).unwrap_or(0);
                 let offset = recorded.divergence.map(|divergence| divergence.offset);
                 self.differs_from = offset.filter(|offset| *offset >= 0).or(self.differs_from);
@@ -138,7 +163,7 @@ impl<T: TimePoint> Lifecycle<T> {
                     self.differs_from = None;
                 }
             }
-            // The source has a record where an earlier stop left a control record on the
+            // The source has a record where an earlier stop left an epoch barrier on the
             // destination. Only a new comparison shows whether both logs still agree.
             (Event::SourceContinued, state) if state.copies() && now.machine.is_positioned() => {
                 return vec![self.replace_machine(Effect::Restart)];
@@ -173,7 +198,8 @@ impl<T: TimePoint> Lifecycle<T> {
             }
             (Event::Undecided(undecided), State::Stopping { stop, .. }) => {
                 // The queued batches are dropped and fetched again, so that the transactions that
-                // are still open on the source are now treated as aborted.
+                // are still open on the source are now treated as aborted. Skipping them is safe:
+                // no read_committed consumer of the source has seen their records.
                 *stop = Stop::catch_up(Goal::Undecided(undecided), now.time);
                 return vec![Effect::DropQueue, Effect::Fetch, Effect::Advance];
             }
@@ -181,6 +207,7 @@ impl<T: TimePoint> Lifecycle<T> {
                 stop.source_was_silent(now.time)
             }
             (Event::GiveUp(give_up_reason), _) => return self.give_up(give_up_reason),
+            // Without a barrier, only waiting keeps a late append away from the records of clients.
             (Event::BarrierRejected { until }, State::Stopping { stop, .. }) => {
                 let end = now.machine.acknowledged_end();
                 *stop = Stop::Unfenced { end, until };
@@ -196,7 +223,7 @@ impl<T: TimePoint> Lifecycle<T> {
     }
 
     /// Returns `effect`, which replaces the append machine. First forgets the comparison and the
-    /// DeleteRecords request that the old machine was waiting for.
+    /// trim that the old machine was waiting for.
     fn replace_machine(&mut self, effect: Effect<T>) -> Effect<T> {
         self.state.set_incomparable(None);
         self.state.set_trim(Trim::Idle);
@@ -215,6 +242,7 @@ impl<T: TimePoint> Lifecycle<T> {
             return self.fail_with_topic(reason, *permanent, now);
         }
 
+        // The topic is usable, so a failure that the partition had only because of it is over.
         if self.state.failure().is_some_and(Failure::is_of_topic) {
             self.state = State::Resting;
         } else if !is_replaced {
@@ -228,13 +256,14 @@ impl<T: TimePoint> Lifecycle<T> {
         if let Some(stop) = self.state.stop_mut() {
             stop.acknowledged(end);
             // The acknowledgement of the last records can come late, while the machine is still
-            // checking the end of the log or writing the stop's control record. So the check counts
-            // as done only if the machine is ready to write at `end`.
+            // checking the end of the log or writing the epoch barrier. So the check counts as done
+            // only if the machine is ready to write at `end`.
             if now.machine.cursor() == Some(end) {
                 stop.checked(end);
             }
         }
 
+        // The append has succeeded, so the next failure starts its backoff from the beginning.
         let has_recorded_attempts = now.recorded.value().retry_attempt != 0;
         if has_recorded_attempts && now.recorded.is_settled_at(PartitionState::Mirroring) {
             return vec![write_without_attempts(PartitionState::Mirroring)];
@@ -259,6 +288,7 @@ impl<T: TimePoint> Lifecycle<T> {
     /// Takes the next step from the recorded state to the desired state.
     fn reconcile(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let desired = self.desired.unwrap_or_default();
+        // The coordinator has marked the topic for a repair, and waits until no owner appends.
         if desired.recreating.is_some() {
             return self.drain(After::StandAside);
         }
@@ -295,6 +325,7 @@ impl<T: TimePoint> Lifecycle<T> {
         }
     }
 
+    /// Begins to compare both logs, unless the mirror or the topic is not ready for that.
     fn start(&mut self, now: &Now<'_, T>) -> Effects<T> {
         if !now.may_start {
             return Vec::new();
@@ -335,16 +366,18 @@ impl<T: TimePoint> Lifecycle<T> {
         }
 
         match self.state {
+            // The lead-in is filled and trimmed before MIRRORING is written.
             State::Aligning {
                 prefix: Some(_), ..
             } => vec![Effect::Append],
-            // Expired offsets were filled with empty records. No real record may follow them until
-            // DeleteRecords has removed them.
+            // A gap was filled with empty records. No real record may follow them until a trim has
+            // removed them.
             State::Aligning { .. } if recorded.fill_stage == FillStage::Prefix => Vec::new(),
             State::Copying { .. } if recorded.fill_stage == FillStage::Prefix => {
                 self.state = State::aligning();
                 vec![Effect::Restart]
             }
+            // A bulk fill copies records while the recorded state is still LOG_TRUNCATION.
             State::Aligning { .. }
                 if now.fills_in_bulk && recorded.state == PartitionState::LogTruncation =>
             {
@@ -406,6 +439,8 @@ impl<T: TimePoint> Lifecycle<T> {
         }
     }
 
+    /// Sends nothing more, and awaits the last responses. `Event::Drained` then continues with
+    /// `after`.
     fn drain(&mut self, after: After) -> Effects<T> {
         self.state = self.state.draining(after);
         vec![Effect::StandStill, Effect::Advance]
@@ -454,6 +489,8 @@ impl<T: TimePoint> Lifecycle<T> {
             .is_some_and(|failure| failure.reason == reason)
     }
 
+    /// Ends the work at once, and only then writes FAILED. `kind` is the label of the error in the
+    /// metrics. A stop never fails: it continues without the last records.
     fn fail(
         &mut self,
         kind: &'static str,
@@ -576,7 +613,8 @@ impl<T: TimePoint> Lifecycle<T> {
     }
 
     /// Fails the partition while its topic is repaired. FAILED tells the coordinator that this
-    /// partition sends nothing more, so that it may delete or truncate the topic.
+    /// partition sends nothing more, so that it may delete or truncate the topic. That is true
+    /// here, because the partition has drained: all its responses have arrived.
     fn wait_for_repair(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let Some(destination_topic_id) = self.desired.and_then(|desired| desired.recreating) else {
             return Vec::new();
@@ -596,6 +634,7 @@ impl<T: TimePoint> Lifecycle<T> {
             _ => &waiting_reason,
         };
 
+        // The offset -1 says that this partition waits for the repair without differing itself.
         let write = (!written).then(|| {
             Effect::Write(PartitionWrite {
                 divergence: Some(Divergence {
@@ -621,7 +660,9 @@ impl<T: TimePoint> Lifecycle<T> {
         let recorded = now.recorded.value();
         let before = recorded.previous_state;
 
-        // Both values describe the state before the stop, so they are computed first.
+        // Both values describe the state before the stop, so they are computed first. The missing
+        // records are counted from the end offsets, which is misleading if the logs may have
+        // diverged at an unknown offset.
         let give_up_reason = self.give_up_reason(now);
         let may_count_missing = before != PartitionState::Failed
             || self.knows_recorded_failure()
@@ -637,6 +678,8 @@ impl<T: TimePoint> Lifecycle<T> {
             .state
             .stopping(before, is_aligned, may_catch_up, now.time);
 
+        // Either stop where the copy is, or copy the last records. A machine that is idle, as under
+        // a new owner, must first find the end of the log.
         let mut effects = if !self.state.copies() {
             let mut effects = vec![Effect::LeaveBehind(give_up_reason), Effect::StandStill];
             effects.extend(may_count_missing.then_some(Effect::CountMissing));
@@ -685,6 +728,7 @@ impl<T: TimePoint> Lifecycle<T> {
         }
     }
 
+    /// Asks the stop for its next task, and turns that into effects.
     fn continue_stop(&mut self, inputs: &StopInputs<T>) -> Effects<T> {
         let task = self.state.stop_mut().map(|stop| stop.next(inputs));
         let effect = match task.unwrap_or(Task::Wait) {
@@ -706,14 +750,17 @@ impl<T: TimePoint> Lifecycle<T> {
         vec![effect, Effect::Advance]
     }
 
+    /// Continues a stop after an error. The append machine is replaced, so the stop reads the end
+    /// of the log again before it writes anything.
     fn stop_after_error(&mut self, reason: String) -> Effects<T> {
         let mut effects = vec![self.replace_machine(Effect::EndWork), Effect::CountMissing];
         effects.extend(self.give_up(GiveUpReason::Other(reason)));
         effects
     }
 
-    /// Continues the stop without the last records, because clients are waiting for the topic. The
-    /// records remain only on the source, which `LeaveBehind` reports to the operator.
+    /// Continues the stop without the last records, because clients are waiting for the topic. This
+    /// deletes nothing: the records remain on the source, which `LeaveBehind` reports to the
+    /// operator. Removing them there takes a repair, and so the gate.
     fn give_up(&mut self, give_up_reason: GiveUpReason) -> Effects<T> {
         let Some(stop) = self.state.stop_mut() else {
             return Vec::new();
@@ -739,7 +786,7 @@ fn write_without_attempts<T>(state: PartitionState) -> Effect<T> {
 }
 
 impl<T> Lifecycle<T> {
-    /// Lets a stop that has written its control record write another one. The stop goes back to its
+    /// Lets a stop that has written its epoch barrier write another one. The stop goes back to its
     /// `Drain` step, so that the same conditions are checked as for the first.
     pub fn allow_another_barrier(&mut self) {
         if let State::Stopping {

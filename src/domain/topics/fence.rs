@@ -107,6 +107,7 @@ impl FenceChanges {
     ) -> Self {
         let own = listing.own();
         Self {
+            // Only a listed denial is removed, so that an equal ACL of an administrator stays.
             remove: &own - wanted,
             delist: &listing.denials - &(&own & wanted),
             create: &(wanted - existing) - &listing.synced,

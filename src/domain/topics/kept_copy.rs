@@ -2,6 +2,12 @@
 //! The copy of a deleted topic expires after `mirror.policy.keep_deleted`, and that of a recreated
 //! topic is replaced automatically, unless something suggests that it is still needed. The result
 //! is the copy's outlook.
+//!
+//! Removing a copy follows a deletion on the active cluster, so it is safe if that deletion was
+//! meant and the copy has nothing else. Each check rules out one alternative: the source was wiped,
+//! the applications have moved to the destination, the copy has records of its own, a consumer uses
+//! it, or the deletion looks like an accident. A fact that is unknown keeps the copy. The caller
+//! must still pass the [gate](crate::gate).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,12 +78,14 @@ impl MirrorWideFacts {
         Outlook::Expires(since_ms.saturating_add(keep_ms))
     }
 
-    /// Fails with the reason if no copy may be removed without an operator.
+    /// Returns `keep_deleted`, or the reason why no copy may be removed without an operator.
     fn automatic_removal_delay(self) -> Result<Duration, KeepReason> {
         let time = self.keep_deleted.ok_or(KeepReason::NoSetting)?;
         if self.destination_use == DestinationUse::Active {
             return Err(KeepReason::NotStandby);
         }
+        // A source that has lost its data also lacks the topic, and the copy is then all that is
+        // left. Only another topic that still has its ID rules that out.
         if self.survivor < Survivor::ById {
             return Err(KeepReason::NoProof);
         }
@@ -178,6 +186,8 @@ impl CopyFacts<'_> {
         if let Err(reason) = self.surroundings.automatic_removal_delay() {
             return Outlook::Kept(reason);
         }
+        // A replacement does not wait for `keep_deleted`, so nobody has time to undo it. It is safe
+        // only because the records are saved first.
         if !self.surroundings.rescues {
             return Outlook::Kept(KeepReason::NoRescue);
         }
@@ -191,7 +201,8 @@ impl CopyFacts<'_> {
         kept.unwrap_or(Outlook::Replacing)
     }
 
-    /// The outlook of a copy that is not known to have only mirrored records.
+    /// The outlook of a copy that may have records which the source never had; `None` if it is
+    /// known to have none.
     fn own_records_outlook(self) -> Option<Outlook> {
         match self.kept.contents.own_records() {
             Some(0) => None,
@@ -200,7 +211,7 @@ impl CopyFacts<'_> {
         }
     }
 
-    /// The outlook of a copy that somebody may need.
+    /// The outlook of a copy that somebody may need; `None` if nothing suggests that.
     fn outlook_if_needed(self) -> Option<Outlook> {
         if self.is_paused {
             return Some(Outlook::Kept(KeepReason::Paused));
@@ -247,6 +258,8 @@ impl CopyFacts<'_> {
         if let Consumption::UnreadBy(group) = consumption {
             return Some(KeepReason::UnreadRecords(Arc::clone(group)));
         }
+        // With limited retention, the records would have expired anyway. Without it, they were
+        // meant to stay.
         if !self.retention.is_some_and(Retention::is_limited) {
             return Some(KeepReason::UnlimitedRetention);
         }

@@ -14,7 +14,8 @@
 //! the claim.
 //!
 //! **Fencing, truncating or deleting a topic** requires a [`Standby`], which only this file can
-//! create. It proves these facts:
+//! create. A mirror without a pair gets one from `Standby::without_pair`. In a pair, it proves
+//! these facts:
 //!
 //! - The mirror is replicating the topic. Any command that moves clients to the destination stops
 //!   the topic in the same append to the state topic, and the code that fences or removes checks
@@ -248,6 +249,9 @@ fn first_start(snapshot: &Snapshot, topics: &[&Topic<'_>]) -> Direction {
 }
 
 impl Pair<'_> {
+    /// The proof that the destination is the standby of the whole pair: the other site's state
+    /// topic is readable, this site's has lost no records, new topics belong to the source, and no
+    /// client may be using any topic on the destination.
     fn standby(&self) -> Option<Standby> {
         let is_standby = self.snapshot.link != Link::Unreadable
             && self.new_direction == Direction::Source
@@ -591,6 +595,9 @@ impl<'s> Topic<'s> {
         })
     }
 
+    /// Returns what the mirror does next with the topic. A running turn continues. A claim is made
+    /// only if both state topics and both logs are known, and the reverse mirror has neither a turn
+    /// nor a claim.
     fn act(&self, pair: &Pair<'_>) -> Act {
         let Positions { link, ours, .. } = self.positions;
         let destination = self.facts.destination.log;
@@ -637,6 +644,7 @@ impl<'s> Topic<'s> {
         if link == Link::OtherCluster {
             return self.act_without_pair(pair);
         }
+        // A mirror that has since been deleted had stopped this topic, so clients may be using it.
         let has_lost_turns = !ours.phase.has_turn()
             && self.facts.destination.stopped_before_deletion.is_some()
             && destination != Log::Absent;
