@@ -55,7 +55,7 @@ mod fields {
             later_turn: i32 [0..],
             /// The time of the last command that this site has accepted from the other site, or -1.
             seen_ms: i64 [0..],
-            /// truemirror has applied its config overrides to the destination topic in this period.
+            /// truemirror has applied its config overrides to the destination topic in this turn.
             was_held: bool [0..],
             /// Somebody has made the destination topic writable without truemirror.
             is_released: bool [0..],

@@ -1,5 +1,5 @@
-//! Encodes and decodes the data that truemirror processes (sidecars) exchange as members of one
-//! Kafka group, through which they share the partitions. `domain::assign` computes the assignment.
+//! Encodes and decodes the data that sidecars exchange as members of one Kafka group, through which
+//! they share the partitions. `domain::assign` computes the assignment.
 //!
 //! The group's protocol type is Kafka's "consumer", with our own assignor, [`PROTOCOL`].
 //! `kafka-consumer-groups --describe` rejects groups of any other type, and for this type it shows

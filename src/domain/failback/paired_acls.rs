@@ -1,6 +1,5 @@
-//! Computes the ACL changes for one mirror of a pair: two mirrors that sync ACLs between the same
-//! clusters in opposite directions. The cluster on which a topic is active (used by clients) is
-//! authoritative for that topic's ACLs.
+//! Computes the ACL changes for one mirror of a pair. The cluster on which a topic is active (used
+//! by clients) is authoritative for that topic's ACLs.
 //!
 //! The mirrors record in the state topic each ACL that their filter selects and that both clusters
 //! have. If a recorded ACL is missing on an active cluster, it must have been revoked there.

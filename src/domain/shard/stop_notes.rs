@@ -36,8 +36,8 @@ impl Draft<'_> {
 
     /// Stops topics for an operator, and writes a stop note for each topic whose clients move off
     /// the source with this stop. A repeated stop keeps the first note, unless clients may have
-    /// used the other cluster since then. That is possible with two mirrors in opposite directions,
-    /// for example after a failover at both sites.
+    /// used the other cluster since then. That is possible in a pair, for example after a failover
+    /// at both sites.
     #[doc(hidden)]
     pub fn stop_noted_topics(
         &mut self,

@@ -58,8 +58,8 @@ notes! {
     /// An operator has started mirroring a topic that exists on both clusters, and so has chosen
     /// the source's topic as the original.
     Chosen = 37, UntilStop;
-    /// The source has this [client quota](crate::references::QuotaNotes). The key has the name of the
-    /// quota in place of a topic.
+    /// The source has this [client quota](crate::references::QuotaNotes). The key has the name of
+    /// the quota in place of a topic.
     Quota(QuotaValue) = 50, UntilTopicEnds;
     /// The topic is or was compacted.
     Compacted(Compaction) = 60, BeyondMirror;

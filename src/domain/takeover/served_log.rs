@@ -1,7 +1,7 @@
-//! The log that truemirror serves to the real brokers while it briefly leads a partition in order
-//! to extend it. It either makes the followers restart at a later log start offset (a *jump*), or
-//! sends them *chunks* of batches that may skip offsets. This file tracks the followers and picks
-//! the response to each Fetch. Chunks are opaque to it.
+//! The log that truemirror serves to the real brokers in a takeover that extends a partition. It
+//! either makes the followers restart at a later log start offset (a *jump*), or sends them
+//! *chunks* of batches that may skip offsets. This file tracks the followers and picks the response
+//! to each Fetch. Chunks are opaque to it.
 //!
 //! A follower does not check what it is sent: it accepts any skipped offsets, and empties its log
 //! for any later log start offset. So nothing is served until all followers have fetched at the

@@ -52,8 +52,8 @@ pub fn is_kept_copy_gone(note: &Unmirrored, destination: Option<TopicId>, has_pa
     destination.is_none() || (has_pair && is_gone(note.ids.destination, destination))
 }
 
-/// Returns true if a switch or failover between two opposite mirrors is waiting for a partition in
-/// this stored `state` to stop mirroring, although its topic is gone from the destination.
+/// Returns true if a switch or failover in a pair is waiting for a partition in this stored `state`
+/// to stop mirroring, although its topic is gone from the destination.
 ///
 /// Topic IDs are not compared: the state record may lack the ID of the destination topic, if that
 /// topic was deleted before truemirror applied its config overrides.

@@ -1,9 +1,9 @@
 //! The messages with which a broker joins a KRaft cluster, stays in it and leaves (KIP-631,
-//! KIP-1066). truemirror sends them during a takeover, in which it briefly registers as a broker.
-//! Only controllers serve BrokerRegistration and BrokerHeartbeat. The definitions follow Kafka
-//! 4.4's `BrokerRegistrationRequest.json`, `BrokerRegistrationResponse.json`,
-//! `BrokerHeartbeatRequest.json`, `BrokerHeartbeatResponse.json`, `UnregisterBrokerRequest.json`
-//! and `UnregisterBrokerResponse.json`.
+//! KIP-1066). truemirror sends them during a takeover. Only controllers serve BrokerRegistration
+//! and BrokerHeartbeat. The definitions follow Kafka 4.4's `BrokerRegistrationRequest.json`,
+//! `BrokerRegistrationResponse.json`, `BrokerHeartbeatRequest.json`,
+//! `BrokerHeartbeatResponse.json`, `UnregisterBrokerRequest.json` and
+//! `UnregisterBrokerResponse.json`.
 
 use std::sync::Arc;
 

@@ -32,7 +32,7 @@ pub enum OperatorAction {
     Resume,
     Recover,
     Delete,
-    /// A planned move of the clients to the standby cluster.
+    /// A switch.
     Switch,
     Failover,
     /// `truemirror finish`.

@@ -1,6 +1,6 @@
-//! The result of planning for a pair, two mirrors in opposite directions: which cluster is active
-//! for each topic, what one of the mirrors does next, and why it waits. The parent module makes
-//! these decisions from the state records that each cluster's site keeps in its state topic.
+//! The result of planning for a pair: which cluster is active for each topic, what one of the
+//! mirrors does next, and why it waits. The parent module makes these decisions from the state
+//! records of both sites.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
