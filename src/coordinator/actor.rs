@@ -1,11 +1,9 @@
-//! The task that coordinates one partition of the state topic (`__mirror_state`), in which
-//! truemirror stores the state of its mirrors.
+//! The task that coordinates one partition of the state topic (`__mirror_state`).
 //!
 //! It loads the partition, appends a *coordinator record* that names this process as the
 //! partition's writer, and then serves requests in a fixed order: make the changes on a draft of
 //! the state, append the resulting records, apply them, respond. It may do so only while this
-//! process holds its *lease*, a time limit that each heartbeat to truemirror's own Kafka group
-//! renews. `Coordinators` chooses which partitions get an actor.
+//! process holds its lease.  `Coordinators` chooses which partitions get an actor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,8 +74,7 @@ pub(super) struct Actor {
     pub(super) index: i32,
     pub(super) identity: ProcessIdentity,
     pub(super) log: StateLog,
-    /// This process's in-memory copy of the state topic. It remembers the states of a deleted state
-    /// topic, so that they can be restored to a new one.
+    /// Remembers the states of a deleted state topic, so that they can be restored to a new one.
     pub(super) model: ReadModel,
     pub(super) requests: mpsc::Receiver<Request>,
     pub(super) wall_clock_ms: fn() -> i64,

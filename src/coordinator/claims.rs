@@ -1,6 +1,6 @@
-//! Reads from the state topic which ACLs, quotas and group configs the other mirrors to the same
-//! destination have synced. These are their *claims*: a mirror must not undo what another one still
-//! needs. `domain::claims` decides what to change.
+//! Reads the references of the other mirrors to the same destination: the ACLs, quotas and group
+//! configs that they have synced. A mirror must not undo what another one still needs.
+//! `domain::claims` decides what to change.
 
 use std::sync::Arc;
 
@@ -17,9 +17,9 @@ impl ReadModel {
         let ours = self.mirror(mirror).unwrap_or_default();
         let mut claims = AclReferences::default();
         for (other, theirs) in self.mirrors().iter().filter(|(other, _)| *other != mirror) {
-            // A pair (two mirrors in opposite directions) keeps the ACLs of its two clusters equal.
-            // So if we belong to a pair, we also manage the ACLs that a stopped mirror from the
-            // same source has copied, and that mirror's claim does not count.
+            // A pair keeps the ACLs of its two clusters equal. So if we belong to a pair, we also
+            // manage the ACLs that a stopped mirror from the same source has copied, and that
+            // mirror's references do not count.
             let is_replaced_by_pair =
                 ours.pair.is_some() && theirs.source_cluster_id == ours.source_cluster_id;
             if !self.are_all_stopped(other) {

@@ -1,5 +1,4 @@
-//! Looks up the recorded operator commands of a *pair* (two mirrors in opposite directions) in the
-//! in-memory copy of the state topic.
+//! Looks up the recorded operator commands of a pair in the read model.
 //!
 //! Each site records its own last command, such as a switch or a failover, and the last one that it
 //! has accepted from the other site. The failback planner compares them to find the active cluster.

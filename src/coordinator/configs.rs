@@ -1,6 +1,6 @@
 //! Looks up what the state topic has recorded about topic configs: the source's retention, the
-//! values to restore when mirroring stops, and the *mismatches*, which are configs that did not get
-//! their intended value after a switch or failover.
+//! values to restore when mirroring stops, and the configs that did not get their intended value
+//! after a switch or failover.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

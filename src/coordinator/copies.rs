@@ -1,8 +1,8 @@
-//! Looks up in a state topic how a mirrored topic (the *copy*) differs from its original: it may
-//! have a topic prefix, or a *late start*, where `mirror.topics.start` skips the older records.
+//! Looks up in a state topic how a copy differs from its original: it may have a topic prefix, or a
+//! late start (`mirror.topics.start`).
 //!
 //! With prefixes, two clusters can mirror into each other at the same time. A mirror therefore also
-//! reads the state of the *opposite* mirrors, so that it does not send their copies back.
+//! reads the state of the opposite mirrors, so that it does not send their copies back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

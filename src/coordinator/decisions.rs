@@ -1,13 +1,9 @@
-//! The async methods that read and change a mirror's records in the state topic, truemirror's
-//! internal topic. They work only in the process that *coordinates* the mirror, which is the only
-//! writer of those state records.
+//! The async methods that read and change a mirror's records in the state topic. They work only in
+//! the mirror's coordinator, which is the only writer of those state records.
 //!
 //! Each method runs a function on the `Draft`, which is the current state plus the changes that are
 //! not yet appended, and returns once those changes are written. The rules are in `Draft`; this
 //! file only forwards to them.
-//!
-//! A *note* is a small state record with one fact about a mirror or a topic. To *stop* a topic is
-//! to end its mirroring and make it writable, as in a switch or failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -48,8 +44,8 @@ use truemirror_domain::types::TopicId;
 
 use super::handle::{Handle, Unavailable};
 
-/// A topic whose configs must change temporarily, because truemirror is about to skip many offsets
-/// by appending placeholder records in bulk (a *fill*).
+/// A topic whose configs must change temporarily, because truemirror is about to fill many of its
+/// offsets in bulk.
 #[derive(Debug)]
 pub struct FillTopic {
     pub name: Arc<str>,
@@ -198,8 +194,7 @@ decisions! {
         draft.topic(mirror, &topic).cloned()
     }
 
-    /// Records the name of a topic's *rescue topic*, to which the records that only the destination
-    /// has are saved before a repair removes them. See `Draft::name_rescue_topic`.
+    /// Records the name of a topic's rescue topic. See `Draft::name_rescue_topic`.
     fn name_rescue_topic(
         draft,
         mirror: Arc<str>,
@@ -209,8 +204,7 @@ decisions! {
         draft.name_rescue_topic(mirror, &topic, rescue_topic)
     }
 
-    /// Returns the progress of all *early rescues*, which save records to a rescue topic while
-    /// their repair still waits for approval.
+    /// Returns the progress of all early rescues.
     #[doc(hidden)]
     fn early_rescues(draft, mirror: &Arc<str>) -> EarlyRescues {
         draft.early_rescues(mirror)
@@ -407,10 +401,9 @@ decisions! {
         }
     }
 
-    /// Called when a cluster is back after a failover. Grants a *permit* for each topic: the
-    /// approval to remove records that only this cluster has, up to the given log end offsets. The
-    /// `i32` numbers the current period of mirroring, which gets at most one such permit. See
-    /// `Draft::note_return`.
+    /// Called when a cluster is back after a failover. Grants a permit for each topic, up to the
+    /// given log end offsets. The `i32` numbers the current turn, which gets at most one such
+    /// permit. See `Draft::note_return`.
     #[doc(hidden)]
     fn note_returns(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32, LogOffsets)>) -> () {
         for (topic, turn, log_ends) in topics {
@@ -648,8 +641,7 @@ decisions! {
         (draft.mirror(mirror).cloned(), draft.all_topics(mirror))
     }
 
-    /// Updates what is recorded about *write fences*, the ACLs that stop producers from writing to
-    /// the standby. See `Draft::change_fences`.
+    /// Updates what is recorded about write fences. See `Draft::change_fences`.
     #[doc(hidden)]
     fn record_fences(
         draft,

@@ -1,8 +1,7 @@
 //! Works out from the state topics of both clusters which records two logs already have in common
 //! from earlier mirroring, for example before a failback. It does not read the logs themselves.
 //!
-//! A *turn* is a period in which one mirror replicated the topic in one direction, and that mirror
-//! is its *author*. For each partition, a turn leaves a
+//! The mirror that had a turn is its *author*. For each partition, a turn leaves a
 //! [history](truemirror_domain::failback::history): a state record that says up to which offset
 //! both logs were equal. The newest one counts.
 

@@ -1,8 +1,8 @@
 //! Cleans up the state topic after a mirror is deleted or a topic is no longer mirrored.
 //!
-//! Other code first writes a *mark* to the state topic: it sets `deleting` in the mirror's state
-//! record, or writes an `Ended` record for the topic. After a short delay, each process removes the
-//! matching state records from those partitions of the state topic that it writes.
+//! Other code first records the deletion in the state topic: it sets `deleting` in the mirror's
+//! state record, or writes an `Ended` record for the topic. After a short delay, each process
+//! removes the matching state records from those partitions of the state topic that it writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,7 @@
 //! Looks up what the state topic records about consumer offset sync.
 //!
-//! When mirroring of a topic stops, its consumer offsets are synced one final time (the *last
-//! round*). Until then, the topic must not be shown as STOPPED, or consumers would start from stale
-//! offsets.
+//! When a topic is stopped, its consumer offsets are synced one final time, in a last round. Until
+//! then, the topic must not be shown as STOPPED, or consumers would start from stale offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

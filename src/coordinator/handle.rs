@@ -1,10 +1,8 @@
-//! `Handle` is how the rest of the program accesses the state topic, in which truemirror stores the
-//! state of its mirrors. Reads come from an in-memory copy, the *read model*.
+//! `Handle` is how the rest of the program accesses the state topic. Reads come from the read
+//! model.
 //!
-//! Each partition of that topic (a *state partition*) has a single writer, its *coordinator*: an
-//! actor task in this process or in another truemirror process. Changes are sent to that actor,
-//! which validates and appends them. The processes share the partitions as members of a Kafka
-//! group.
+//! Changes are sent to the coordinator of their state partition, an actor task in this process or
+//! in another one, which validates and appends them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,10 +1,10 @@
-//! Stores the state of all mirrors in an internal Kafka topic, the *state topic*.
+//! Stores the state of all mirrors in the state topic.
 //!
 //! As with `__consumer_offsets`, each partition of that topic (a *state partition*) has one
 //! coordinator, which is an actor in one of the truemirror processes. The processes share these
-//! partitions as members of a Kafka group. Every process also tails the whole topic into an
-//! in-memory *read model*. The data path, the handlers of operator requests and the sync jobs use
-//! this crate through [`Handle`].
+//! partitions as members of a Kafka group. Every process also tails the whole topic into its read
+//! model. The data path, the handlers of operator requests and the sync jobs use this crate through
+//! [`Handle`].
 //!
 //! ```text
 //! owner of a partition ──Handle──► actor of its state partition ──append──► state topic
@@ -483,9 +483,9 @@ impl Coordinators {
             model: self.model.clone(),
             requests,
             wall_clock_ms: parts.wall_clock_ms,
-            // The lease (the time for which the last heartbeat vouches for our assignment) must be
-            // read first. After a missed generation, `gaps` rises before the lease is renewed. So a
-            // renewed lease is never seen together with the old count.
+            // The lease must be read first. After a missed generation, `Membership::gaps` rises
+            // before the lease is renewed. So a renewed lease is never seen together with the old
+            // count.
             may_decide: Box::new(move || {
                 group.lease().may_decide() && group.membership().borrow().gaps == gaps
             }),

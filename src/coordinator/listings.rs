@@ -1,9 +1,9 @@
-//! Reads the facts about two clusters that mirror in both directions, as far as they are not in
-//! truemirror's state topics: which topics exist, whether they ever had records, and their configs.
-//! The failback planner uses them to choose the direction of each topic.
+//! Reads the facts about two clusters that mirror in both directions, as far as they are not in the
+//! state topics: which topics exist, whether they ever had records, and their configs. The failback
+//! planner uses them to choose the direction of each topic.
 //!
-//! A mirror *holds* its destination topics by overriding some of their configs. A topic counts as
-//! *released* if an operator has removed those overrides to make it writable.
+//! A destination topic counts as *released* if an operator has removed the overrides that held it,
+//! to make it writable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,6 @@
-//! Loads one partition of truemirror's state topic into memory (a `Shard`) and appends records to
-//! it, on behalf of that partition's *coordinator*, the one process that may write it. An append
-//! succeeds only at the expected offset, so a coordinator notices when another process has written
-//! to the partition.
+//! Loads one partition of the state topic into memory (a `Shard`) and appends records to it, on
+//! behalf of that partition's coordinator. An append succeeds only at the expected offset, so a
+//! coordinator notices when another process has written to the partition.
 
 use std::sync::{Arc, Once};
 use std::time::Duration;

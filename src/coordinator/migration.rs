@@ -1,8 +1,7 @@
 //! Looks up the progress of a migration in the state topic.
 //!
-//! A migration moves topics to the other cluster in stages. A topic is *switched* once its clients
-//! have moved, and *finished* once an operator has ended its mirroring permanently. A *pair* is two
-//! mirrors in opposite directions.
+//! A migration moves topics to the other cluster in stages: each topic is first switched, and later
+//! finished.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

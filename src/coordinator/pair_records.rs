@@ -1,6 +1,5 @@
-//! Lookups that need the state topics of both clusters of a *pair* (two mirrors in opposite
-//! directions). `here` is the destination's state topic and `there` the source's. Both are already
-//! in memory, so no requests are sent.
+//! Lookups that need the state topics of both clusters of a pair. `here` is the destination's state
+//! topic and `there` the source's. Both are already in memory, so no requests are sent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! Reads and writes the states of mirrored partitions. Each state lives in one partition of the
-//! state topic, whose only writer, its *coordinator*, is this process or another truemirror
-//! process. This file groups the reads and writes into one request per coordinator, where they are
-//! validated and applied.
+//! state topic, whose coordinator is this process or another one. This file groups the reads and
+//! writes into one request per coordinator, where they are validated and applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

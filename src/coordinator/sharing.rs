@@ -47,7 +47,7 @@ pub struct Sharing {
     pub cluster: Cluster,
     /// The state topic.
     pub topic: StateTopic,
-    /// The in-memory copy of the state topic. It tells whether that topic exists yet.
+    /// Tells whether the state topic exists yet.
     pub model: ReadModel,
     /// This process's membership in the group. It is told which mirrors this process has, because
     /// other members may be configured with different ones.

@@ -1,6 +1,5 @@
-//! Looks up the progress of *stops* in the state topic. A stop ends the mirroring of a topic and
-//! makes it writable, in a switch or failover. Each stopped topic has a state record (`StopNote`)
-//! that eventually gets the result, and each of its partitions becomes STOPPED.
+//! Looks up the progress of stops in the state topic. Each stopped topic has a state record
+//! (`StopNote`) that eventually gets the result, and each of its partitions becomes STOPPED.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

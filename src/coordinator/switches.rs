@@ -1,5 +1,5 @@
-//! Reads and updates the state record of a *switch*, the planned move of clients to the standby
-//! cluster. The `failover` crate runs the steps of the switch.
+//! Reads and updates the state record of a switch. The `failover` crate runs the steps of the
+//! switch.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Creates the state topic, in which truemirror stores the state of its mirrors, or validates an
-//! existing one. Also detects when that topic is deleted or recreated.
+//! Creates the state topic or validates an existing one. Also detects when that topic is deleted or
+//! recreated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,9 +1,8 @@
-//! Applies the plan of a *pair* (two mirrors in opposite directions) to the state topic.
+//! Applies the plan of a pair to the state topic.
 //!
-//! Only one of the two mirrors may replicate a topic at a time; that period is its *turn*. To take
-//! its turn, a mirror first writes a *claim*, a state record that announces its intent. It then
-//! reads the other site's state topic, and starts only if the opposite mirror has neither claimed
-//! the topic nor is replicating it.
+//! Only one of the two mirrors may replicate a topic at a time. To take its turn, a mirror first
+//! writes a claim. It then reads the other site's state topic, and starts only if the opposite
+//! mirror has neither claimed the topic nor is replicating it.
 //!
 //! This file also stores the other site's switch and failover commands, and records topics that an
 //! operator has made writable manually. `domain::failback::planner` makes the plan, which says in

@@ -101,7 +101,7 @@ impl ReadModel {
     }
 
     /// Describes the records that were saved from the old copies of recreated topics, by the name
-    /// of the topic that they were saved to (the *rescue topic*).
+    /// of their rescue topic.
     #[doc(hidden)]
     pub fn old_records(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OldRecords> {
         self.note_values::<kinds::OldRecords>(mirror)

@@ -1,6 +1,5 @@
-//! Looks up the *write fences* that the state topics of both clusters record. A write fence is a
-//! set of ACLs that stops producers from writing to a topic on the standby; a read fence does the
-//! same for consumers. `sync` and `failover` manage the ACLs themselves.
+//! Looks up the write fences and read fences that the state topics of both clusters record. `sync`
+//! and `failover` manage the ACLs themselves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -81,9 +80,9 @@ impl ReadModel {
 
 impl Earlier<'_> {
     /// In a switch, the opposite mirror sets a write fence on its source, which is our destination.
-    /// That fence blocks our appends too, until our mirror *takes it over* by replacing it with
-    /// ACLs that deny only other principals. Returns the ID of such a fence, unless the topic's
-    /// state `record` shows that it has been taken over.
+    /// That fence blocks our appends too, until our mirror takes it over by replacing it with ACLs
+    /// that deny only other principals. Returns the ID of such a fence, unless the topic's state
+    /// `record` shows that it has been taken over.
     #[doc(hidden)]
     pub fn fence_to_take(&self, topic: &Arc<str>, record: &TopicValue) -> Option<i64> {
         let (there, destination) = self.there?;

@@ -1,7 +1,6 @@
-//! Counts the records that exist only on the source after a switch or failover has ended the
-//! mirroring of a topic (its *stop*). The process that mirrored a partition (its *owner*) reports
-//! at which offset it stopped. If the source is reachable, this file reads the log after that
-//! offset (the *tail*) to get a more precise count. `stop_results` stores the result.
+//! Counts the records that exist only on the source after the stop of a topic. The owner of each
+//! partition reports at which offset it stopped. If the source is reachable, this file reads the
+//! log after that offset to get a more precise count. `stop_results` stores the result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! Everything around moving clients to the other cluster: failover forecasts and results, the
-//! planned switch and its write fence (an ACL that keeps producers off the old cluster), raising
-//! leader epochs and producer IDs, and detecting producers that still write to the old cluster.
-//! Mirroring of a partition is not stopped here, but by the process that mirrors it.
+//! switch and its write fence, raising leader epochs and producer IDs, and detecting late writes. A
+//! partition is not stopped here, but by its owner.
 
 pub mod application_signs;
 pub mod epochs;

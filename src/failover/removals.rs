@@ -36,8 +36,8 @@ const COMPARED_AT_ONCE: usize = 4;
 /// case the comparison does not finish.
 const SHARE_OF_COMPARISON: f64 = 0.8;
 
-/// How long to wait for truemirror's state topic on the source, which says up to where the logs are
-/// known to match. Without it, whole logs are compared.
+/// How long to wait for the state topic on the source, which says up to where the logs are known to
+/// match. Without it, whole logs are compared.
 const SOURCE_STATES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for reading the offsets of the old copy of a recreated topic.

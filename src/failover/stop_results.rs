@@ -1,8 +1,7 @@
-//! Records the result of each *stop*, which is the end of a topic's mirroring in a switch or
-//! failover: at which offsets its partitions stopped, and how many records were left on the source.
-//! The job runs in the process that coordinates the mirror. It collects reports from the processes
-//! that mirrored the partitions (their *owners*), and `left_records` counts the rest. A stop never
-//! waits for this job, and `domain::failover::stop_result` interprets the results.
+//! Records the result of each stop: at which offsets its partitions stopped, and how many records
+//! were left on the source. The job runs in the mirror's coordinator. It collects reports from the
+//! owners of the partitions, and `left_records` counts the rest. A stop never waits for this job,
+//! and `domain::failover::stop_result` interprets the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
-//! Asks the `sync` job to *hold* a topic, that is, to apply the config overrides that a destination
-//! topic needs before mirroring can append to it. Tracks the pending requests, so that each topic
-//! is requested only once.
+//! Asks the `sync` job to hold a topic, so that mirroring can append to it. Tracks the pending
+//! requests, so that each topic is requested only once.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -52,14 +52,12 @@ pub(crate) enum PartitionAction {
     /// Allow `HoldConfigs` to be requested again. The `sync` job does not retry failed config
     /// overrides on its own for a topic that is being stopped.
     AllowHoldAgain,
-    /// Find the consumer groups that read destination topics with a *gap*, a range of offsets that
-    /// the source deleted before they were mirrored.
+    /// Find the consumer groups that read destination topics with a gap.
     ReadGroups,
     ReadWatermark,
     /// Advance the destination's log start offset with DeleteRecords.
     Trim,
-    /// Queue the partition for a *takeover*, in which truemirror joins the destination as a broker
-    /// and leads the partition to skip empty offsets.
+    /// Queue the partition for a takeover.
     Takeover,
     ReadSourceEnds,
     /// Read the source's transactions in these offsets after its last stable offset.

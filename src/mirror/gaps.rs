@@ -1,7 +1,6 @@
-//! Fills a large *gap* quickly. A gap is a range of offsets that the source deleted before they
-//! were mirrored. If no consumer group is reading the destination topic, the gap is filled with
-//! empty records, which DeleteRecords (a *trim*) then removes. The same method fills the *prefix*
-//! of a new topic, the offsets before the source's log start offset.
+//! Fills a large gap quickly. If no consumer group is reading the destination topic, the gap is
+//! filled with empty records, which a trim then removes. The same method fills the lead-in of a new
+//! topic.
 //!
 //! [`FillStage::Prefix`] is saved in the state topic before the first empty record is written. The
 //! partition then compares both logs again, finds that the source's log starts after the end of the

@@ -84,9 +84,8 @@ use self::takeovers::Takeovers;
 /// the next start reads the destination's log.
 const END_GRACE: Duration = Duration::from_millis(2_500);
 
-/// Replaces `END_GRACE` during a *takeover*, in which truemirror has joined the destination as a
-/// broker and leads partitions. If it left without handing them back, their clients would wait
-/// until its broker session expires.
+/// Replaces `END_GRACE` during a takeover. If truemirror left without handing its partitions back,
+/// their clients would wait until its broker session expires.
 pub const TAKEOVER_GRACE: Duration = Duration::from_secs(10);
 
 /// Runs the data path of one mirror until `parts.stop` is cancelled. Then it awaits the responses

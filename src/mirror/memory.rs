@@ -30,8 +30,8 @@ pub(crate) struct Reservation {
     bytes: usize,
     /// A sequence number: earlier reservations have a lower one. It decides the send order.
     serial: u64,
-    /// The bytes were fetched for a lagging partition (a *backlog*), not by the long poll that
-    /// serves the caught-up ones.
+    /// The bytes were fetched for a backlog, not by the long poll that serves the caught-up
+    /// partitions.
     is_backlog: bool,
 }
 

@@ -1,6 +1,5 @@
-//! A channel through which other tasks ask a mirror's task for its *observations*: facts that only
-//! the process mirroring a partition knows, such as how far the destination is behind in time, and
-//! at which offset mirroring was stopped. They are used to estimate data loss.
+//! A channel through which other tasks ask a mirror's task for its observations. They are used to
+//! estimate data loss.
 
 use std::time::Duration;
 

@@ -1,9 +1,8 @@
 //! Prevents a process from writing to partitions that it may no longer own.
 //!
-//! The truemirror processes share partitions through a Kafka group. Heartbeats renew a *lease*, the
-//! time for which a process may rely on its assignment. A *gap* in the membership means that a
-//! rebalance may have been missed. Both are checked before a write to the state topic, an append,
-//! or a request that brokers cannot fence, such as WriteTxnMarkers or DeleteRecords.
+//! A process relies on its assignment only while it has its lease, and has not missed a generation
+//! of the group. Both are checked before a write to the state topic, an append, or a request that
+//! brokers cannot fence, such as WriteTxnMarkers or DeleteRecords.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

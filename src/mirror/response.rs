@@ -57,8 +57,7 @@ pub(crate) enum Response {
     Fetched(Box<FetchEnd>),
     Recoded(Recoded),
     Joined(Box<Joined>),
-    /// A worker has encoded the next batch of a *bulk fill*, which writes placeholder data records
-    /// at the offsets that compaction has emptied on the source.
+    /// A worker has encoded the next batch of a bulk fill.
     Encoded(PartitionKey, Box<Option<Filled>>),
     Produced(Produced),
     Connected(LaneKey, Result<Connection, ConnectError>),
@@ -113,8 +112,7 @@ pub(crate) enum Response {
     },
     Bulk(BulkResponse),
     ProducerExpiration(Option<Duration>),
-    /// The outcome for each partition of a *takeover*, in which truemirror briefly leads partitions
-    /// as a broker. Empty if its task panicked.
+    /// The outcome for each partition of a takeover. Empty if its task panicked.
     TakeoverEnded(BTreeMap<TopicPartition, TakeoverOutcome>),
     /// The result of cleaning up what an earlier takeover left in the cluster. `None` if the task
     /// panicked.

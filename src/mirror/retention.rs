@@ -1,7 +1,6 @@
 //! Keeps the destination's log start offset in line with the source's. It starts filling the
-//! *prefix* (the offsets before the source's log start offset) with placeholders, deletes the
-//! records that the source has deleted (a *trim*), and detects records and tombstones that were
-//! removed too early.
+//! lead-in, trims the records that the source has deleted, and detects records and tombstones that
+//! were removed too early.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! Writes the queued state changes of a mirror's partitions to the state topic, in batches. The
-//! writes go through their *coordinator*, the truemirror process that writes that part of the state
-//! topic. A write is retried while the coordinator is unavailable. If it is rejected, the current
-//! state is read again.
+//! writes go through their coordinator. A write is retried while the coordinator is unavailable. If
+//! it is rejected, the current state is read again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! Counts the records that a repair would remove from a diverged destination topic, by deleting the
 //! topic or truncating its logs, and how many of them exist only on the destination. It only
-//! counts. `truemirror_rescue` saves the latter records in a separate topic first, which is called
-//! a *rescue*.
+//! counts. `truemirror_rescue` saves the latter records in a rescue topic first.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,8 +1,7 @@
-//! Compares the source and destination logs of a topic before a *repair*, which deletes or
-//! truncates a diverged destination topic. It finds out whether the logs have diverged, and which
-//! tail of each log exists only on the destination (its *surplus*). It also finds the offset from
-//! which records must first be saved in a separate topic (a *rescue*). It uses the same comparison
-//! as the process that mirrors a partition, so that the two always agree.
+//! Compares the source and destination logs of a topic before a repair. It finds out whether the
+//! logs have diverged, and the surplus of each log. It also finds the offset from which records
+//! must first be rescued. It uses the same comparison as the owner of a partition, so that the two
+//! always agree.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,6 +1,6 @@
 //! Before a repair deletes a diverged destination topic, checks that the topic could be created
-//! again, and that the destination would accept the config overrides that mirroring needs (the
-//! *held* configs). It only sends `validate_only` requests, and changes nothing.
+//! again, and that the destination would accept the config overrides that hold it. It only sends
+//! `validate_only` requests, and changes nothing.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -76,7 +76,7 @@ impl Subject<'_> {
     }
 
     /// Returns the reason why the records that only the destination has could not be saved in a
-    /// separate topic (the *rescue topic*), if there is one.
+    /// rescue topic, if there is one.
     pub(super) async fn rescue_blocker(&self) -> Result<Option<RepairBlocker>, Unknown> {
         let topic = RescueTopic {
             name: &self.unused_name(),

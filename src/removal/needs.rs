@@ -69,9 +69,8 @@ pub(super) fn destination_operations(
 ) -> Vec<Operation> {
     let mut operations = Vec::new();
 
-    // While truemirror's own ACLs deny writes to the standby (the *write fence*), Write always
-    // appears to be denied, so it is not checked. The mirror takes over these ACLs before it
-    // removes anything.
+    // While the standby has a write fence, Write always appears to be denied, so it is not checked.
+    // The mirror takes over the fence before it removes anything.
     if !has_write_fence {
         operations.push(WRITE);
     }

@@ -38,8 +38,7 @@ pub struct Removal {
     pub reason: String,
     /// For each partition, the tail of the log that is removed. Empty if the topic is deleted.
     pub cuts: Vec<(i32, Surplus)>,
-    /// The partitions whose records would first be saved in a separate topic (a *rescue*), each
-    /// with the first offset to read.
+    /// The partitions whose records would first be rescued, each with the first offset to read.
     pub rescue_starts: Vec<(i32, i64)>,
     pub amount: Amount,
     /// The steps that would fail. Nothing is removed while there are any.
@@ -75,8 +74,7 @@ impl Decision {
 
 impl Subject<'_> {
     /// Compares the partitions that are not currently being mirrored, and counts the records that
-    /// the policy would remove. A truncation needs `takeover`, with which truemirror briefly joins
-    /// the destination as a broker.
+    /// the policy would remove. A truncation needs `takeover`.
     #[truemirror_host::boxed]
     pub async fn preview(&self, takeover: Option<&Takeover>) -> Result<Preview, Unknown> {
         let is_copied = |index: &i32| {

@@ -1,10 +1,7 @@
 //! Defines `Subject`, the diverged topic that a repair might delete or truncate on the destination.
-//! It bundles the topic's metadata on both clusters, its entries in truemirror's state topic and
-//! the mirror's settings, and has helpers for connections, end offsets and log readers. The other
-//! files of this crate add the comparisons and checks as methods.
-//!
-//! Before a repair removes records that only the destination has, it saves them in a *rescue
-//! topic*.
+//! It bundles the topic's metadata on both clusters, its entries in the state topic and the
+//! mirror's settings, and has helpers for connections, end offsets and log readers. The other files
+//! of this crate add the comparisons and checks as methods.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,8 +1,6 @@
-//! Saves records before a *repair* destroys them. After a failover, the old cluster may have
-//! records that were never mirrored, and a repair truncates or deletes its topic to bring it back
-//! in sync. Before that, the records are copied to a *rescue topic* on the same cluster, from which
-//! `replay` can send them to the active cluster. In this crate, the *destination* is the cluster
-//! under repair, and the *source* is the cluster that keeps its log.
+//! Saves records before a repair destroys them. They are copied to a rescue topic on the same
+//! cluster, from which `replay` can send them to the active cluster. In this crate, the destination
+//! is the cluster under repair, and the source is the cluster that keeps its log.
 //!
 //! The rescue topic has the same partitions as the topic. The last record of a rescue partition
 //! tells how far the original partition was saved, so that another process can continue after a

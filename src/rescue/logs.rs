@@ -1,4 +1,4 @@
-//! Opens a partition's log on both clusters and reads their start and end offsets. A *rescue* uses
+//! Opens a partition's log on both clusters and reads their start and end offsets. A rescue uses
 //! them to find the records that only the destination has, and to save those before the
 //! destination's topic is truncated or deleted.
 

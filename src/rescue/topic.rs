@@ -1,6 +1,5 @@
-//! Creates a *rescue topic*, in which records are saved before a repair removes them from a
-//! diverged topic. It has unlimited retention and the largest `max.message.bytes` that the cluster
-//! allows.
+//! Creates a rescue topic. It has unlimited retention and the largest `max.message.bytes` that the
+//! cluster allows.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Appends records to one partition of a *rescue topic*, where they are saved before a repair
-//! removes them from their original log. Each record is written exactly once, even across crashes:
-//! a header of the last saved record has its original offset, which tells where to continue.
+//! Appends records to one partition of a rescue topic. Each record is written exactly once, even
+//! across crashes: a header of the last saved record has its original offset, which tells where to
+//! continue.
 
 use std::pin::pin;
 use std::slice::from_ref;

@@ -1,6 +1,5 @@
-//! During a takeover, truemirror briefly joins the destination cluster as a broker, and the real
-//! brokers connect to it to fetch. This file authenticates them as they authenticate each other:
-//! with TLS, SASL, or both. It serves no fetches.
+//! During a takeover, the real brokers connect to truemirror to fetch. This file authenticates them
+//! as they authenticate each other: with TLS, SASL, or both. It serves no fetches.
 //!
 //! Wrong credentials get no response. A client that connects here by mistake would treat an
 //! authentication error as fatal, but retries after a closed connection.

@@ -1,8 +1,7 @@
-//! In a *takeover*, truemirror briefly joins the destination cluster as a broker to change logs.
-//! This file registers it with the KRaft controllers, keeps the registration alive with heartbeats,
-//! and has the broker fenced or unfenced. Where the controllers support it, the broker is
-//! *cordoned*, so that no new partitions are placed on it. The partitions that it leads are handled
-//! in `group`.
+//! Registers the broker of a takeover with the KRaft controllers, keeps the registration alive with
+//! heartbeats, and has the broker fenced or unfenced. Where the controllers support it, the broker
+//! is cordoned, so that no new partitions are placed on it. The partitions that it leads are
+//! handled in `group`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Finds the active KRaft controller among the configured addresses, and sends it requests.
-//! truemirror needs this when it briefly joins the cluster as a broker (a *takeover*), to register
-//! and to send heartbeats. The caller interprets the responses.
+//! truemirror needs this in a takeover, to register and to send heartbeats. The caller interprets
+//! the responses.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
-//! The error of a takeover, in which truemirror briefly acts as a broker to truncate a log or skip
-//! offsets. It is either retriable or needs an operator. The constructors build the messages that
-//! several files share.
+//! The error of a takeover. It is either retriable or needs an operator. The constructors build the
+//! messages that several files share.
 
 use std::fmt::Display;
 

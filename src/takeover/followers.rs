@@ -1,6 +1,6 @@
-//! The port that the real brokers fetch from while truemirror briefly leads their partitions as a
-//! broker (a *takeover*). It accepts their connections, and handles Fetch and ListOffsets requests
-//! from followers. `logs` decides what the responses contain.
+//! The port that the real brokers fetch from during a takeover. It accepts their connections, and
+//! handles Fetch and ListOffsets requests from followers. `logs` decides what the responses
+//! contain.
 //!
 //! A client that comes here by mistake gets no response, so it goes to another broker.
 

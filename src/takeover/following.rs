@@ -1,6 +1,6 @@
-//! In a *takeover*, truemirror briefly joins the cluster as a broker to lead a partition. Before it
-//! can be elected, it must join the ISR. This file fetches at the end of the log as a follower
-//! does, so that the real leader considers it in sync. No records are stored.
+//! Before truemirror can be elected to lead a partition, it must join the ISR. This file fetches at
+//! the end of the log as a follower does, so that the real leader considers it in sync. No records
+//! are stored.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
-//! Drives a set of partitions through a takeover, in which truemirror acts as their leader to
-//! change their logs. It joins the replicas, catches up to enter the ISR, is elected, lets the
-//! followers truncate or fetch a *load* (a new start offset, or batches with holes), and hands the
-//! partitions back. The loop reads the metadata, takes the next steps that `domain::takeover`
-//! chooses, and repeats.
+//! Drives a set of partitions through a takeover. truemirror joins the replicas, catches up to
+//! enter the ISR, is elected, lets the followers truncate or fetch a load, and hands the partitions
+//! back. The loop reads the metadata, takes the next steps that `domain::takeover` chooses, and
+//! repeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};

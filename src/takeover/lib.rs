@@ -1,8 +1,7 @@
 //! Changes destination logs in ways that only their leader can: truncating them, starting them at a
-//! later offset (a *jump*), or appending batches with holes in their offsets. The last two are
-//! called *loads*. No client API does this, so truemirror does a *takeover*: it briefly registers
-//! as a broker, leads the partitions, and hands them back. The caller decides which records to
-//! remove or add.
+//! later offset (a *jump*), or appending batches with holes in their offsets. Each of the last two
+//! is a `Load`. No client API does this, so truemirror does a takeover. The caller decides which
+//! records to remove or add.
 //!
 //! [`domain::takeover`](truemirror_domain::takeover) derives each step from the cluster's metadata.
 //! So no state has to be stored, and [`Takeover::heal`] can return any partition that a killed

@@ -1,8 +1,6 @@
-//! In a *takeover*, truemirror briefly joins the cluster as a broker and leads partitions. This
-//! file defines a *load*: what it then writes to one of them. A load is either a *jump*, which
-//! empties the log and starts it at a later offset, or a stream of batches that may skip offsets.
-//! The caller supplies the batches in chunks, and this file validates them and sets their leader
-//! epoch.
+//! Defines a *load*: what a takeover writes to a partition. A load is either a jump, or a stream of
+//! batches that may skip offsets. The caller supplies the batches in chunks, and this file
+//! validates them and sets their leader epoch.
 
 use std::ops::Range;
 use std::sync::Arc;

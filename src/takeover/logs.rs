@@ -1,7 +1,7 @@
-//! Builds the Fetch responses for the real brokers, while truemirror briefly leads their partitions
-//! as a broker. It keeps an in-memory stand-in for each log. For a truncation, that log ends
-//! earlier than the followers' logs, so they truncate. For a *load*, it makes them restart at a
-//! later offset (a *jump*), or serves them *chunks* of batches that the caller feeds in.
+//! Builds the Fetch responses for the real brokers during a takeover. It keeps an in-memory
+//! stand-in for each log. For a truncation, that log ends earlier than the followers' logs, so they
+//! truncate. For a load, it makes them restart at a later offset, or serves them chunks of batches
+//! that the caller feeds in.
 //!
 //! This file does the locking and the long polling. `domain::takeover` decides what each response
 //! says.

@@ -1,6 +1,6 @@
 //! Thin wrappers for the admin requests that reassign partitions, elect leaders, and list or
-//! unregister brokers. They are used for takeovers, in which truemirror briefly joins the cluster
-//! as a broker, and for raising leader epochs. The caller chooses the replicas.
+//! unregister brokers. They are used for takeovers and for raising leader epochs. The caller
+//! chooses the replicas.
 
 use std::sync::Arc;
 use std::time::Duration;

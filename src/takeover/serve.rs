@@ -1,8 +1,6 @@
-//! The entry points for a takeover that writes to logs, in which truemirror briefly leads their
-//! partitions as a broker. Each partition gets a *load*: a later start offset, or batches that may
-//! skip offsets. This file checks that each partition is ready for its load, and serves those that
-//! are. It also cleans up after a takeover whose process was killed. The caller chooses the
-//! partitions.
+//! The entry points for a takeover that writes to logs. Each partition gets a load. This file
+//! checks that each partition is ready for its load, and serves those that are. It also cleans up
+//! after a takeover whose process was killed. The caller chooses the partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

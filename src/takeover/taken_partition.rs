@@ -1,7 +1,6 @@
-//! Tracks one partition during a takeover, in which truemirror briefly leads it as a broker. Its
-//! task is a truncation, a *load* (a later start offset, or batches that may skip offsets), or just
-//! returning it to its real brokers. This file keeps the task's timeouts, last step and outcome.
-//! `group` sends the requests.
+//! Tracks one partition during a takeover. Its task is a truncation, a load, or just returning it
+//! to its real brokers. This file keeps the task's timeouts, last step and outcome. `group` sends
+//! the requests.
 
 use std::sync::Arc;
 use std::time::Duration;

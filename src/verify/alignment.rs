@@ -1,10 +1,10 @@
-//! The *alignment* check that runs before a mirror appends to a partition: the destination's log
-//! must be a prefix of the source's, or mirroring would continue a diverged log. Usually only the
-//! last records need to be compared. It only reads, and relies on what the logs show.
+//! The alignment check that runs before a mirror appends to a partition: the destination's log must
+//! match the beginning of the source's, or mirroring would continue a diverged log. Usually only
+//! the last records need to be compared. It only reads, and relies on what the logs show.
 //!
-//! A *turn* is a period of mirroring in one direction. A *stop* ends it in a switch or failover,
-//! and may write a control record to the destination. Batches that other producers wrote to the
-//! destination are *adopted*, that is, treated as mirrored, if they contain the source's records.
+//! A stop may have written an epoch barrier to the destination. Batches that other producers wrote
+//! to the destination are *adopted*, that is, treated as mirrored, if they contain the source's
+//! records.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
-//! Reads the start and end offsets of both logs for the comparison that precedes mirroring (the
-//! *alignment*). Partitions with the same leader share their requests. Errors are not retried.
+//! Reads the start and end offsets of both logs for the alignment. Partitions with the same leader
+//! share their requests. Errors are not retried.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Checks whether a destination log ends with a *misplaced* append. Some appends are sent without
-//! waiting for earlier ones to replicate (an *overlap*). If leader elections lose an earlier one,
-//! such an append can land at too low an offset.
+//! Checks whether a destination log ends with a misplaced append. An overlap sends appends without
+//! waiting for earlier ones to replicate. If leader elections lose an earlier one, such an append
+//! can land at too low an offset.
 //!
 //! The usual comparison can miss this: it reads only a few offsets of large records, and excuses a
 //! missing record in a compacted topic.

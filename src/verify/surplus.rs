@@ -1,7 +1,7 @@
 //! Finds the *surplus* of a diverged destination log: everything after the last offset up to which
-//! it equals the source. To mirror into the log again, truemirror saves these records to another
-//! topic and truncates the log there. If compaction has also changed the part before it, the whole
-//! log is surplus. This file only reads.
+//! it equals the source. To mirror into the log again, truemirror rescues these records and
+//! truncates the log there. If compaction has also changed the part before it, the whole log is
+//! surplus. This file only reads.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -88,9 +88,9 @@ impl Sides {
         let surplus = match search(&logs).await {
             Ok(surplus) => surplus,
             Err(error) => {
-                // If the destination's log ends with offsets that have no batch (a hole), the whole
-                // log is surplus. But only the log cleaner leaves such a hole, so for a topic that
-                // was never compacted the error stands.
+                // If the destination's log ends with a hole, without any batch, the whole log is
+                // surplus. But only the log cleaner leaves such a hole, so for a topic that was
+                // never compacted the error stands.
                 if error.hole_from.is_none() || read_cleaning(&logs).await?.guarantees.is_none() {
                     return Err(error);
                 }
@@ -290,8 +290,8 @@ async fn compare_overlap(
     compare(sides, overlap, isolation, rules).await
 }
 
-/// Returns the whole log as the surplus. Called if the destination's log ends with a hole (offsets
-/// without a batch), because no reader can reach the end of such a log. The hole appears if the log
+/// Returns the whole log as the surplus. Called if the destination's log ends with a hole that no
+/// batch covers, because no reader can reach the end of such a log. The hole appears if the log
 /// cleaner removes the last batch that was to stay, just before a truncation.
 async fn whole_log_with_hole(
     mut logs: Uncompared<'_>,

@@ -2,9 +2,9 @@
 //! compared because the source has already deleted those offsets. Records that did not must be
 //! saved to another topic before they are removed.
 //!
-//! A *turn* is a period of mirroring in one direction. For the last turn, truemirror has stored up
-//! to which offset records were copied. But the log that was read then may since have lost its
-//! tail, and have other records at the same offsets. Those have a later leader epoch.
+//! For the last turn, truemirror has stored up to which offset records were copied. But the log
+//! that was read then may since have lost its tail, and have other records at the same offsets.
+//! Those have a later leader epoch.
 
 use std::ops::Range;
 

@@ -16,8 +16,7 @@ pub struct Deletion {
 }
 
 impl Deletion {
-    /// Checks the mirror's record in `model`, the in-memory copy of the state topic. True if this
-    /// process must not work on the mirror.
+    /// Checks the mirror's record in `model`. True if this process must not work on the mirror.
     pub fn look(&mut self, model: &ReadModel, mirror: &Arc<str>) -> bool {
         if model.is_loaded() {
             let deleting = model.mirror(mirror).is_some_and(|value| value.deleting);

@@ -1,13 +1,8 @@
-//! The read model: this process's in-memory copy of the state topic, in which truemirror stores the
-//! state of its mirrors. It has lookups for mirrors, topics, partitions and *notes* (small state
-//! records with one fact each, which older versions ignore).
+//! The read model, with lookups for mirrors, topics, partitions and notes.
 //!
 //! It can lag behind the log, so state changes are not decided from it. That is done by each state
-//! partition's *coordinator*, the one process that writes it. If the state topic is deleted, the
-//! read model is the only copy, and the topic is restored from it.
-//!
-//! A mirrored topic is *stopped* when its mirroring has ended and it is writable, as after a
-//! failover.
+//! partition's coordinator. If the state topic is deleted, the read model is the only copy, and the
+//! topic is restored from it.
 
 mod deletion;
 mod notes;
@@ -103,7 +98,7 @@ struct Inner {
     version: watch::Sender<u64>,
 }
 
-/// The in-memory copy of the state topic. Cheap to clone; all clones share their content.
+/// This process's read model. Cheap to clone; all clones share their content.
 ///
 /// Its memory use is that of its [`Shard`]s.
 #[derive(Clone, Debug, Default)]
@@ -676,10 +671,9 @@ impl ReadModel {
             .collect()
     }
 
-    /// Returns the topics whose configs must change because of a *fill*, in which truemirror skips
-    /// offsets by appending placeholder records that the log cleaner later removes. Each topic
-    /// needs either the configs for the returned stage of the fill, or its usual configs back. A
-    /// stopped topic is not listed for the latter, because stopping it restores them.
+    /// Returns the topics whose configs must change because of a fill. Each topic needs either the
+    /// configs for the returned stage of the fill, or its usual configs back. A stopped topic is
+    /// not listed for the latter, because stopping it restores them.
     #[doc(hidden)]
     pub fn filled_topics(
         &self,

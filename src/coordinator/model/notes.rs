@@ -1,8 +1,4 @@
-//! Looks up notes in the read model, the in-memory copy of the state topic. A *note* is a small
-//! state record with one fact about a mirror or a topic.
-//!
-//! A *rescue topic* receives the records that only the destination has, before a repair removes
-//! them.
+//! Looks up notes in the read model.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

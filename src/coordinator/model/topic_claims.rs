@@ -1,8 +1,7 @@
 //! Determines which mirror owns a destination topic when several mirrors select the same name. It
-//! uses only the read model, the in-memory copy of the state topic.
+//! uses only the read model.
 //!
-//! A mirror has *stopped* a topic if it has ended the mirroring and made the topic writable, as in
-//! a failover. Clients may then write to it, so other mirrors must leave it alone.
+//! Clients may write to a topic that a mirror has stopped, so other mirrors must leave it alone.
 
 use std::sync::Arc;
 

@@ -1,10 +1,6 @@
-//! Gathers the facts that decide in which direction a *pair* (two mirrors in opposite directions)
-//! replicates each topic: truemirror's state topics on both clusters, and the lists of their topics
-//! (`Listings`). It passes this snapshot to the failback planner, and the `turns` module writes the
-//! resulting changes.
-//!
-//! A destination topic is *held* while it has the mirror's config overrides, and *released* if an
-//! operator has removed them to make it writable.
+//! Gathers the facts that decide in which direction a pair replicates each topic: the state topics
+//! on both clusters, and the lists of their topics (`Listings`). It passes this snapshot to the
+//! failback planner, and the `turns` module writes the resulting changes.
 
 mod site_records;
 

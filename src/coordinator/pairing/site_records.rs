@@ -1,8 +1,5 @@
-//! Reads what the state topic of one site says about the topics of a *pair* (two mirrors in
-//! opposite directions), as input for the planner that decides which cluster is active.
-//!
-//! A topic is *stopped* when its mirroring ends and it becomes writable, either in a planned switch
-//! or in a failover.
+//! Reads what the state topic of one site says about the topics of a pair, as input for the planner
+//! that decides which cluster is active.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -38,8 +38,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// A partition that takes part in elections.
 #[derive(Debug)]
 pub(super) struct Participant {
-    /// Its leader and replica order before the first election. They are also stored in truemirror's
-    /// state topic, so that another process can restore them.
+    /// Its leader and replica order before the first election. They are also stored in the state
+    /// topic, so that another process can restore them.
     pub(super) origin: Origin,
     pub(super) epochs: PartitionEpochs,
 }

@@ -3,8 +3,8 @@
 //! source's epochs during mirroring. Another raises the destination's epochs above them, through
 //! leader elections, when mirroring of a topic is stopped to make it writable.
 //!
-//! `domain::failover::epochs` chooses the elections. `sync::topics` notes in truemirror's state
-//! topic when a topic has received its last mirrored records, so that its epochs can be raised.
+//! `domain::failover::epochs` chooses the elections. `sync::topics` notes in the state topic when a
+//! topic has received its last mirrored records, so that its epochs can be raised.
 
 mod elections;
 mod forecast;

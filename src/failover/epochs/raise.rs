@@ -1,8 +1,8 @@
 //! One attempt to raise the leader epochs of destination topics above those of the source, when
-//! `stop --raise-epochs` ends their mirroring. It stores each partition's *origin* (its leader and
-//! replica order) in truemirror's state topic, runs the elections, restores the origins, and then
-//! lets the topic become writable. An error on the destination only causes a warning, because it
-//! must not keep clients from using the topic.
+//! `stop --raise-epochs` ends their mirroring. It stores each partition's leader and replica order
+//! in the state topic, runs the elections, restores both, and then lets the topic become writable.
+//! An error on the destination only causes a warning, because it must not keep clients from using
+//! the topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

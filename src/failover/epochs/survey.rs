@@ -26,7 +26,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a failover waits for the source's current epochs before it uses the recorded ones.
 const SOURCE_WAIT: Duration = Duration::from_secs(1);
 
-/// The entries that truemirror's state topic has for these topics, by topic name.
+/// The entries that the state topic has for these topics, by topic name.
 pub(super) type TopicRecords = BTreeMap<Arc<str>, TopicValue>;
 
 pub(super) type Survey = BTreeMap<TopicPartition, PartitionEpochs>;

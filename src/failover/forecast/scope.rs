@@ -11,9 +11,9 @@ use truemirror_domain::types::TopicPartition;
 /// The partitions of a forecast, with their recorded states.
 pub(super) type Partitions = BTreeMap<TopicPartition, PartitionState>;
 
-/// Returns the partitions that exist on the source (`partition_counts`) or have a state in
-/// truemirror's state topic. Leaves out those whose mirroring has fully stopped, because they have
-/// already failed over.
+/// Returns the partitions that exist on the source (`partition_counts`) or have a state in the
+/// state topic. Leaves out those whose mirroring has fully stopped, because they have already
+/// failed over.
 pub(super) fn covered_partitions(
     partition_counts: BTreeMap<Arc<str>, i32>,
     topic_records: &BTreeMap<Arc<str>, TopicValue>,

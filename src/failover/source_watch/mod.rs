@@ -1,9 +1,7 @@
-//! Detects *late writes*: records that a forgotten producer still writes to the source after a
-//! switch or failover has ended the mirroring of its topic (its *stop*). The process that
-//! coordinates the mirror polls the source's end offsets, samples any new records to identify their
-//! producers, and stores the result in truemirror's state topic as the topic's *watch*.
-//! `domain::failover::forgotten_producers` plans these reads and interprets them. A stop never
-//! waits for this job.
+//! Detects the late writes of forgotten producers. The mirror's coordinator polls the source's end
+//! offsets, samples any new records to identify their producers, and stores the result in the state
+//! topic as the topic's *watch*. `domain::failover::forgotten_producers` plans these reads and
+//! interprets them. A stop never waits for this job.
 
 mod reads;
 
@@ -48,8 +46,8 @@ const READ_AT_ONCE: usize = 8;
 const NAME_CHARS: usize = 200;
 
 /// Runs the job until the mirror shuts down. Topics that the mirror does not select are not
-/// watched, because they were not stopped by a failover. `upstream` is truemirror's state topic on
-/// the source.
+/// watched, because they were not stopped by a failover. `upstream` is the state topic on the
+/// source.
 #[truemirror_host::boxed]
 pub async fn run(context: MirrorContext, selector: TopicSelector, upstream: Upstream) {
     let job = WatchJob {
@@ -70,7 +68,7 @@ struct WatchJob {
     /// watches of newly stopped topics.
     next_full_round: Instant,
     selector: TopicSelector,
-    /// truemirror's state topic on the source, which shows failbacks and reverse mirrors.
+    /// The state topic on the source, which shows failbacks and reverse mirrors.
     upstream: Upstream,
     /// When this process started watching each topic.
     watched_since: BTreeMap<Arc<str>, Instant>,

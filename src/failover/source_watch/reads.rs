@@ -1,7 +1,6 @@
-//! The requests that check the source for *late writes*, which a forgotten producer still sends
-//! there after a switch or failover. They read its end offsets, and a sample of any new batches to
-//! identify their producers. The caller interprets the results. An unreachable broker is not
-//! reported, because that is normal after a failover.
+//! The requests that check the source for late writes. They read its end offsets, and a sample of
+//! any new batches to identify their producers. The caller interprets the results. An unreachable
+//! broker is not reported, because that is normal after a failover.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,7 +1,6 @@
-//! While a topic is mirrored, some of its configs are overridden on the destination. A switch
-//! restores them (the *final configs*), and is aborted if the destination would not accept that.
-//! This job repeats the validation in the background, so that `status` can report the problem
-//! before anyone tries to switch. It changes no configs.
+//! A switch restores the configs that were overridden to hold a topic, and is aborted if the
+//! destination would not accept that. This job repeats the validation in the background, so that
+//! `status` can report the problem before anyone tries to switch. It changes no configs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,8 +51,8 @@ struct ConfigWatch<'s> {
 
 struct Validation {
     at: Instant,
-    /// The version of the topic's entry in truemirror's state topic at the time of the validation.
-    /// That entry has the configs to restore, so a new version invalidates the result.
+    /// The version of the topic's entry in the state topic at the time of the validation. That
+    /// entry has the configs to restore, so a new version invalidates the result.
     state_epoch: i32,
     blocker: Option<ClusterDifference>,
 }

@@ -56,11 +56,10 @@ impl Switcher {
     /// Returns `Event::Waiting` while an open transaction on the source has added a partition of
     /// these sorted topics.
     ///
-    /// A transaction can add a partition without writing a record to it, for example if the
-    /// switch's ACL against producers (its write fence) denied the write. The last stable offset
-    /// does not reveal such a transaction. Its commit or abort marker would occupy the first source
-    /// offset after mirroring ends. The reverse mirror needs that offset for the first record that
-    /// clients write on the destination.
+    /// A transaction can add a partition without writing a record to it, for example if the write
+    /// fence denied the write. The last stable offset does not reveal such a transaction. Its
+    /// commit or abort marker would occupy the first source offset after mirroring ends. The
+    /// reverse mirror needs that offset for the first record that clients write on the destination.
     pub(super) async fn check_transactions(&self, topics: &[Arc<str>]) -> Result<(), Event> {
         let context = self.context();
         let markers = open_transactions(&context.source, context.request_timeout).await;

@@ -1,7 +1,6 @@
 //! Warns about records that applications may miss after a switch even though the destination has
-//! caught up. There are three causes: records that expired on the source before they were mirrored
-//! (a *gap*), tombstones that compaction removed before they were mirrored (*missed deletions*),
-//! and groups whose offsets are not synced. These warnings never block the switch.
+//! caught up. There are three causes: gaps, tombstones that compaction removed before they were
+//! mirrored, and groups whose offsets are not synced. These warnings never block the switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

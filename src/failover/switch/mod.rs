@@ -1,6 +1,5 @@
-//! The job that runs a switch: a planned move of topics to the destination, without data loss. The
-//! `switch` command only writes a *switch record* to truemirror's state topic. The process that
-//! coordinates the mirror picks it up here and carries it out, so another process can resume the
+//! The job that runs a switch. The `switch` command only writes a switch record to the state topic.
+//! The mirror's coordinator picks it up here and carries it out, so another process can resume the
 //! switch after a crash.
 
 mod active_clients;
@@ -75,9 +74,8 @@ impl SwitchJob<'_> {
     }
 
     /// Called when this process can no longer update the switch record. Warns, once for each
-    /// switch, that the write fence (the ACL of `--fence` that denies Write on the source) may
-    /// still be in place. This process must not remove it: another process may have continued the
-    /// switch and made the destination writable.
+    /// switch, that the write fence may still be in place. This process must not remove it: another
+    /// process may have continued the switch and made the destination writable.
     fn warn_of_fence(&mut self, switch: &SwitchValue) {
         let may_have_fence = switch.options.fence
             && !matches!(switch.step, SwitchStep::Writable | SwitchStep::Restore);

@@ -1,10 +1,9 @@
 //! Works out which topics and partitions a running switch covers, from the source's current
 //! metadata. Topics can be created, expanded or recreated during a switch, so it may have to add
-//! them, wait until they are mirrored, or abort. `states` evaluates the *state records*, which
-//! truemirror stores for each mirrored topic and partition.
+//! them, wait until they are mirrored, or abort. `states` evaluates the state records of these
+//! topics and partitions.
 //!
-//! A *pair* is two mirrors in opposite directions. For each topic, only the one whose source is the
-//! topic's active cluster runs.
+//! In a pair, only the mirror whose source is a topic's active cluster mirrors that topic.
 
 use std::slice::from_ref;
 use std::sync::Arc;

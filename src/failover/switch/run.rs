@@ -1,9 +1,8 @@
-//! Carries out one planned switch: prepares it, denies Write on the source if requested (the
-//! *write fence*), waits for the destination to catch up, syncs the final consumer offsets, ends
-//! mirroring (the *stop*), and waits until the topics are writable and restored. Each step is written to the
-//! *switch record* in truemirror's state topic before it takes effect, so that another process can
-//! resume. `domain::failover::switch` chooses the next task, and decides when the destination has
-//! caught up.
+//! Carries out one planned switch: prepares it, sets the write fence if requested, waits for the
+//! destination to catch up, syncs the final consumer offsets, stops the topics, and waits until the
+//! topics are writable and restored. Each step is written to the switch record before it takes
+//! effect, so that another process can resume. `domain::failover::switch` chooses the next task,
+//! and decides when the destination has caught up.
 
 use std::mem::take;
 use std::sync::Arc;

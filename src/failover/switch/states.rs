@@ -15,7 +15,7 @@ use truemirror_wire::reason_text;
 
 /// Rejects a topic that is not being mirrored.
 pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event> {
-    // Before a mirror starts on a new topic, it stores a *claim* to check that the reverse mirror
+    // Before a mirror starts on a new topic, it stores a claim to check that the reverse mirror
     // does not have the topic. Until then the stored state says STOPPED, although no operator has
     // stopped the topic.
     if record.is_copied() || record.claim.is_some() {

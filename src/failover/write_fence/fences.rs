@@ -11,8 +11,8 @@ use truemirror_domain::state_topic::switch::SwitchValue;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::write_fence::{FenceState, is_taking_over};
 
-/// The topic entries in truemirror's state topic on the source. They belong to mirrors that write
-/// to the source, such as the reverse mirror.
+/// The topic entries in the state topic on the source. They belong to mirrors that write to the
+/// source, such as the reverse mirror.
 pub(super) type UpstreamRecords = Vec<(Arc<str>, TopicValue)>;
 
 #[derive(Debug)]

@@ -1,7 +1,7 @@
-//! Warns if the write fence of a switch (an ACL that denies Write to all users on the source) would
-//! stop working once the reverse mirror starts. Only a superuser can write through that ACL, so a
-//! mirror with any other principal replaces it with one deny ACL per producer, which is not always
-//! possible. This file changes no ACLs.
+//! Warns if the write fence of a switch would stop working once the reverse mirror starts. Only a
+//! superuser can write through an ACL that denies Write to all users, so a mirror with any other
+//! principal replaces it with one deny ACL per producer, which is not always possible. This file
+//! changes no ACLs.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,10 @@
 //! The write fence of `switch --fence`: an ACL that denies Write on the source topics to everyone
 //! except superusers. This code never touches an ACL that the mirror did not create, or that the
-//! reverse mirror has *taken over*, and now manages (`sync/topics/hand_over.rs`).
+//! reverse mirror has taken over (`sync/topics/hand_over.rs`).
 //!
-//! A fence is noted in the topic's *state record*, in truemirror's state topic, before its ACL is
-//! created and until after the ACL is removed. So a crash never leaves an unknown ACL. A job in the
-//! process that coordinates the mirror removes fences that no switch needs, and warns about those
-//! that stay.
+//! A fence is noted in the topic's state record before its ACL is created and until after the ACL
+//! is removed. So a crash never leaves an unknown ACL. A job in the mirror's coordinator removes
+//! fences that no switch needs, and warns about those that stay.
 
 mod error;
 mod fences;
@@ -54,7 +53,7 @@ struct WarnedFences {
 #[derive(Clone, Debug)]
 pub struct WriteFence {
     context: MirrorContext,
-    /// truemirror's state topic on the source, in which the reverse mirror keeps its state records.
+    /// The state topic on the source, in which the reverse mirror keeps its state records.
     upstream: Upstream,
     /// Locked while fences are set or removed. Otherwise the background job could find a fence
     /// without an ACL, and drop it from the state record just before the ACL is created.
@@ -383,7 +382,7 @@ impl WriteFence {
         model.map(ReadModel::topics_of_all).unwrap_or_default()
     }
 
-    /// Returns the fences in this process's in-memory copy of the state topic, which can lag.
+    /// Returns the fences in the read model, which can lag.
     fn fences_in_model(&self) -> Fences {
         let model = self.context.states.model();
         let mirror = &self.context.mirror;

@@ -103,8 +103,7 @@ impl WantedTopic {
         }
     }
 
-    /// The state topic, in which truemirror stores its state. Its replication factor is at most the
-    /// number of running `brokers`.
+    /// The state topic. Its replication factor is at most the number of running `brokers`.
     pub fn state_topic(
         name: &str,
         partitions: i32,

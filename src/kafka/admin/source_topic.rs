@@ -2,8 +2,8 @@
 //! chain of mirrors or during failback.
 //!
 //! While a topic is mirrored, truemirror overrides some of its configs, such as the retention.
-//! These overrides must not be copied onward, so this file recovers the *original* values, which
-//! the topic's administrator had set.
+//! These overrides must not be copied onward, so this file recovers the values that the topic's
+//! administrator had set.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
-//! Caches the *finished ranges* of a cluster's share groups between reads. A finished range is a
-//! range of offsets that a share group is known to have fully processed, even though its start
-//! offset does not show it yet. `domain::groups::shares` computes these ranges and decides whether
-//! a cached one is still valid.
+//! Caches the finished ranges of a cluster's share groups between reads. `domain::groups::shares`
+//! computes the ranges that a group has processed beyond its start offset, and decides whether a
+//! cached one is still valid.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -274,8 +274,7 @@ impl Cluster {
     }
 
     /// Like [`Cluster::broker`], but returns one of the connections that are reserved for
-    /// *overlapped* appends. These appends wait only for the leader, so they overlap with the
-    /// destination's replication of earlier writes.
+    /// overlapped appends, which wait only for the leader.
     #[doc(hidden)]
     pub async fn for_overlap(
         &self,

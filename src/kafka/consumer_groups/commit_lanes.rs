@@ -1,6 +1,6 @@
-//! Spreads a burst of OffsetCommit requests over several connections (*lanes*) to the group
-//! coordinator. A broker reads the next request on a connection only after it has replicated the
-//! previous commit, so a single connection would be slow.
+//! Spreads a burst of OffsetCommit requests over several lanes to the group coordinator. A broker
+//! reads the next request on a connection only after it has replicated the previous commit, so a
+//! single connection would be slow.
 
 use crate::cluster::Lane;
 use crate::network::pool::PoolLane;

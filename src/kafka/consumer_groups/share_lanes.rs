@@ -2,8 +2,8 @@
 //! unavailable does not delay other groups.
 //!
 //! Kafka retries a request about such a group for about 30 s, and meanwhile serves nothing else on
-//! that connection. So share groups have their own connection (*lane*) with a short timeout, and a
-//! group that has timed out moves to a second one.
+//! that connection. So share groups have their own lane with a short timeout, and a group that has
+//! timed out moves to a second one.
 
 use std::slice::from_ref;
 use std::sync::Arc;

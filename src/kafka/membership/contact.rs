@@ -1,7 +1,6 @@
 //! The part of `GroupMember` that keeps its session with the group coordinator alive. It sends
 //! heartbeats, even during a rebalance, and maps the coordinator's error codes to the member's next
-//! step: retry, rejoin or terminate. Each successful heartbeat renews the *lease*, the time for
-//! which this process may act as the owner of its partitions.
+//! step: retry, rejoin or terminate. Each successful heartbeat renews the lease.
 
 use std::pin::pin;
 use std::sync::Arc;

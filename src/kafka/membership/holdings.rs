@@ -1,8 +1,7 @@
-//! Tracks which partitions this process owns in the Kafka group of truemirror processes
-//! (*sidecars*), and which ones it must *release* after a rebalance, by ending its work on them.
-//! The group member keeps this in `OwnedPartitions`. The tasks that do the mirroring watch it as a
-//! `Membership` through a `GroupHandle`, and use the same handle to report that they have released
-//! a partition.
+//! Tracks which partitions this process owns in the Kafka group of truemirror processes, and which
+//! ones it must *release* after a rebalance, by ending its work on them. The group member keeps
+//! this in `OwnedPartitions`. The tasks that do the mirroring watch it as a `Membership` through a
+//! `GroupHandle`, and use the same handle to report that they have released a partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -75,7 +74,7 @@ pub struct Membership {
     pub leads: bool,
     /// The partitions of mirrored topics that this member owns, and therefore copies.
     pub mirror: BTreeSet<TopicPartition>,
-    /// The partitions of truemirror's internal state topic that this member owns.
+    /// The partitions of the state topic that this member owns.
     pub state: BTreeSet<i32>,
     /// Partitions of either kind that are moving to another member and have not been released yet.
     pub revoking: BTreeSet<TopicPartition>,
@@ -97,7 +96,7 @@ pub(super) struct Mailbox {
     config_fingerprint: AtomicU64,
     /// Wakes the member when this fingerprint has changed, so that it tells the others.
     pub(super) reconfigured: Notify,
-    /// The *offer* of this process: the mirrors that it can run.
+    /// The mirrors that this process can run, which it offers to the group.
     offer: Mutex<Option<Arc<Offer>>>,
     /// This process's connectivity report: what it cannot reach, and which work it therefore leaves
     /// to other members.

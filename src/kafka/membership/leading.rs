@@ -1,9 +1,6 @@
 //! The group leader's side of a rebalance among truemirror processes. It decodes the members'
 //! subscriptions, computes the assignment with `domain::assign`, and encodes it for SyncGroup. It
 //! sends no requests.
-//!
-//! The *work* is the list of partitions that need an owner. A member's *claims* are the partitions
-//! that it says it owns, and its *offer* lists the mirrors that it can run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

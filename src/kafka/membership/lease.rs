@@ -17,10 +17,10 @@ pub fn boot_time() -> Duration {
 /// The value of `Lease::contact` if the member has had no contact yet, or its membership has ended.
 const CLOSED: u64 = 0;
 
-/// The permission to make decisions as an owner. It lasts for two thirds of the session timeout,
-/// counted from the *sending* of the last request that the group coordinator accepted. The
-/// coordinator ends a session one whole timeout after it *received* a request. So this member stops
-/// deciding before another one gets its partitions, with a third of the timeout to spare.
+/// A member's lease. It lasts for two thirds of the session timeout, counted from the *sending* of
+/// the last request that the group coordinator accepted. The coordinator ends a session one whole
+/// timeout after it *received* a request. So this member stops deciding before another one gets its
+/// partitions, with a third of the timeout to spare.
 ///
 /// Cheap to clone and to check. Clones share the same lease.
 #[derive(Clone, Debug)]

@@ -1,8 +1,7 @@
-//! The truemirror processes (*sidecars*) of a destination share their partitions through a Kafka
-//! group, and this module is one member of it. It uses the classic group protocol with static
-//! membership (KIP-345) and cooperative rebalancing (KIP-429). The group coordinator detects dead
-//! members. Each successful heartbeat renews a *lease*, the time for which the member may act as
-//! the owner of its partitions. The *work* is the list of partitions that need an owner.
+//! The truemirror processes of a destination share their partitions through a Kafka group, and this
+//! module is one member of it. It uses the classic group protocol with static membership (KIP-345)
+//! and cooperative rebalancing (KIP-429). The group coordinator detects dead members. Each
+//! successful heartbeat renews its lease. The *work* is the list of partitions that need an owner.
 //!
 //! ```text
 //! find the coordinator -> JoinGroup (identity, claims) -> SyncGroup (assignment) -> heartbeats
@@ -14,8 +13,7 @@
 //! - **Joining revokes nothing.** A member keeps working while it joins. Its heartbeats use their
 //!   own connection, because a rebalance may last as long as the session of a dead member.
 //! - **A move takes two generations.** In the first, the owner loses the partition and no member
-//!   gets it. When the owner has *released* it (ended its work on it) and rejoined, the new owner
-//!   gets it.
+//!   gets it. When the owner has released it and rejoined, the new owner gets it.
 //! - **A restart keeps the membership.** A process that joins with the ID of another one takes over
 //!   its partitions without a rebalance. So an ordinary shutdown sends no LeaveGroup. If the other
 //!   process is still alive, it is fenced (FENCED_INSTANCE_ID), but it learns this only from its

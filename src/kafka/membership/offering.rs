@@ -1,5 +1,5 @@
-//! Exchanges *offers* within the group of truemirror processes. Processes in one group can have
-//! different configurations, so each member's JoinGroup metadata includes an offer: the mirrors
+//! Exchanges offers within the group of truemirror processes. Processes in one group can have
+//! different configurations, so each member's JoinGroup metadata includes an *offer*: the mirrors
 //! that it can run, their topics, and a report on its network connectivity. The group leader
 //! assigns partitions from these offers with `domain::assign::offers`.
 

@@ -1,5 +1,5 @@
-//! The options for joining the Kafka group in which the truemirror processes (*sidecars*) of a
-//! destination share their partitions, and the fatal errors of a member.
+//! The options for joining the Kafka group in which the truemirror processes of a destination share
+//! their partitions, and the fatal errors of a member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,10 +56,9 @@ impl GroupOptions {
     }
 }
 
-/// The configured name (`state.topic`) of the topic in which truemirror stores its state. Its
-/// partitions are assigned to members too. Messages to the group use the real name, because Kafka's
-/// tools query the brokers about every topic that a group has. Inside a process, the topic is
-/// always called [`STATE_TOPIC`].
+/// The configured name (`state.topic`) of the state topic. Its partitions are assigned to members
+/// too. Messages to the group use the real name, because Kafka's tools query the brokers about
+/// every topic that a group has. Inside a process, the topic is always called [`STATE_TOPIC`].
 #[derive(Clone, Debug)]
 pub struct StateTopicName(pub Arc<str>);
 

@@ -2,8 +2,6 @@
 //! requests by correlation ID, enforces deadlines and honours the broker's throttle time. It shares
 //! the list of pending requests with the `Connection` handles through a `Link`. It does not decode
 //! messages: each pending request brings its own decoder.
-//!
-//! A *poisoned* connection has failed, keeps the reason, and is never used again.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -34,9 +32,9 @@ const MAX_THROTTLE: Duration = Duration::from_secs(3600);
 /// The maximum number of bytes of frames that are combined into one write.
 const JOINED_WRITE_BYTES: usize = 256 * 1024;
 
-/// The maximum number of separate buffers (*segments*) in one vectored write. Each record batch
-/// takes two. tokio's `write_all_buf` takes only 64, which splits a request with small batches for
-/// many partitions into small writes.
+/// The maximum number of separate buffers in one vectored write. Each record batch takes two.
+/// tokio's `write_all_buf` takes only 64, which splits a request with small batches for many
+/// partitions into small writes.
 const WRITE_SEGMENTS: usize = 512;
 
 /// The free space in the buffer when a read begins.

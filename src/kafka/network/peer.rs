@@ -1,6 +1,5 @@
-//! Sends requests to other truemirror processes (*peers*). Each of them has a *listener*, a port on
-//! which it speaks the Kafka protocol. This file keeps one connection to each listener, which it
-//! opens at the first request and reopens after it breaks.
+//! Sends requests to other truemirror processes (*peers*). This file keeps one connection to the
+//! listener of each, which it opens at the first request and reopens after it breaks.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -46,7 +46,7 @@ pub enum Lane {
     ManyMarkers,
     /// Reads that compare the source's log with the destination's.
     Compare,
-    /// Appends to the topic in which truemirror stores its state, and the related requests.
+    /// Appends to the state topic, and the related requests.
     State,
     /// The long poll that follows the state topic.
     StateTail,

@@ -1,7 +1,6 @@
-//! An idempotent producer for one partition of the state topic, in which truemirror stores its
-//! state. It appends one small batch at a time. The decisions come from `AppendMachine` in
-//! `domain::append`, a pure state machine that ensures that each batch lands at the expected offset
-//! (the *cursor*). This file sends the requests that the machine asks for. After an unknown
+//! An idempotent producer for one partition of the state topic. It appends one small batch at a
+//! time. The decisions come from `AppendMachine` in `domain::append`, which ensures that each batch
+//! lands at the cursor. This file sends the requests that the machine asks for. After an unknown
 //! outcome, the caller must reread the log.
 
 use std::sync::Arc;

@@ -1,6 +1,5 @@
-//! Read-only checks on the destination's log cleaner. In a *bulk fill*, truemirror writes
-//! placeholder records (*fillers*) for offsets that have no record on the source, and then has log
-//! compaction remove them. The fill goes through stages, each with its own topic configs, which
+//! Read-only checks on the destination's log cleaner, which must remove the fillers of a bulk fill.
+//! Such a fill goes through stages, each with its own topic configs, which
 //! `sync::configs::bulk_fill` sets.
 //!
 //! This file checks whether the cleaner can remove fillers, whether the brokers have applied the

@@ -4,7 +4,7 @@
 //! It follows `CompletedFetch` in Kafka's consumer for which records a read_committed consumer
 //! sees. A response without a batch does not prove that the log has none: a broker with slow tiered
 //! storage sends such a response without an error. Only a batch that begins after an offset proves
-//! that the log has nothing at that offset (a *hole*).
+//! that the offset is a hole.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -7,8 +7,8 @@ use std::ops::Range;
 use super::read_error::ReadError;
 use super::reader::VisibleReader;
 
-/// True if `range` has a *hole*, an offset without a record. A transaction counts, because its
-/// marker takes an offset. `reader` must read this range, including aborted transactions.
+/// True if `range` has a hole. A transaction counts, because its marker takes an offset. `reader`
+/// must read this range, including aborted transactions.
 pub async fn has_hole(mut reader: VisibleReader, range: Range<i64>) -> Result<bool, ReadError> {
     // Without a hole, the records that were read end at this offset.
     let mut dense_end = range.start;

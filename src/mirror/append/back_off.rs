@@ -1,6 +1,6 @@
 //! Measures how quickly a destination broker responds while the mirror is catching up on a backlog,
 //! so that catch-up can slow down before it hurts other producers. It times the Produce requests of
-//! one connection (a *lane*) and sends pings. `domain::throughput::back_off` computes the limit.
+//! one lane and sends pings. `domain::throughput::back_off` computes the limit.
 
 use std::time::Duration;
 

@@ -31,9 +31,8 @@ pub(crate) fn failed(
     let reason = failure.to_string();
 
     let (kind, reason, cause) = match failure {
-        // Mirroring is being stopped, and the destination has not accepted the *fence*: the control
-        // record that makes brokers reject appends that are still on their way. Such appends can
-        // therefore still arrive, so truemirror waits until none can.
+        // The partition is being stopped, and the destination has not accepted the epoch barrier.
+        // Late appends can therefore still arrive, so truemirror waits until none can.
         _ if partition.is_fencing() => {
             let wait = cx.parts.unfenced_wait;
             warn!(

@@ -1,7 +1,6 @@
-//! Keeps offsets identical where the source has no record to copy. A *hole* (compacted or aborted
+//! Keeps offsets identical where the source has no record to copy. A hole (compacted or aborted
 //! records, transaction markers) is filled with control batches, which consumers never see. The
-//! *prefix*, the offsets before the source's log start offset, is filled with empty records.
-//! `domain::records::plan` finds the holes.
+//! lead-in is filled with empty records. `domain::records::plan` finds the holes.
 
 use std::sync::Arc;
 
@@ -21,10 +20,9 @@ use crate::{gaps, takeovers};
 /// Starts filling the next hole of a partition, if the partition is still assigned to this process.
 /// Returns true for the partition's first hole.
 pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
-    // A *gap* is a hole whose records the source deleted before they were mirrored, so it means
-    // data loss. Once it is filled, a process that mirrors the partition later could not tell it
-    // from a harmless hole. So it must be saved in the state topic first. The next timer tick tries
-    // again.
+    // A gap means data loss. Once it is filled, a process that mirrors the partition later could
+    // not tell it from a harmless hole. So it must be saved in the state topic first. The next
+    // timer tick tries again.
     let may_fill = cx.ownership.owns(partition.name()) && !partition.recorded().may_lack_gap();
     if !may_fill {
         return false;

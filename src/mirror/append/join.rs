@@ -137,8 +137,8 @@ struct NextJob {
 #[derive(Debug, Default)]
 pub(super) struct Joiner {
     stages: FxHashMap<PartitionKey, JoinStage>,
-    /// The waiting partitions of each lane (a connection to a destination broker), with their
-    /// ranks. No set is empty. An entry is stale if it does not match the partition's stage.
+    /// The waiting partitions of each lane, with their ranks. No set is empty. An entry is stale if
+    /// it does not match the partition's stage.
     waiting: BTreeMap<LaneKey, BTreeSet<(u64, PartitionKey)>>,
     running: usize,
     /// The number of destination brokers with a lane, when the last job began.

@@ -1,6 +1,6 @@
-//! A *lane* is one connection for Produce requests to a destination broker, plus the queue of
-//! partitions that are waiting to send on it. Partitions that are caught up go before those with a
-//! backlog. This file manages the connection and that order; `produce` builds the requests.
+//! A lane for Produce requests to a destination broker, with the queue of partitions that are
+//! waiting to send on it. Partitions that are caught up go before those with a backlog. This file
+//! manages the connection and that order; `produce` builds the requests.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -119,8 +119,8 @@ impl ProduceLane {
 
     /// Whether another request may be sent. While a request waits for the followers, the broker
     /// reads nothing more from its connection. With acks=1, that happens on the lane for partitions
-    /// with *holes* (offsets without a record, filled with control batches). That lane therefore
-    /// collects its next batches, and sends them in one request afterwards.
+    /// with holes. That lane therefore collects its next batches, and sends them in one request
+    /// afterwards.
     pub(super) fn has_room(&self, cx: &Context) -> bool {
         // This lane is for batches that are sent while earlier control batches are still
         // replicating. Such a batch must not queue up in the connection, where it can no longer be

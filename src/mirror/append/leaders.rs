@@ -1,6 +1,5 @@
 //! Handles leader changes on the destination. Appends in flight to the old leader may or may not
-//! have been written, so a partition *resumes*: it reads where the new leader's log ends, and
-//! continues from there.
+//! have been written, so a partition resumes at the new leader.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Fills *holes*, the offsets at which the source has no record to copy, with control batches
-//! (*fillers*) on the destination, using WriteTxnMarkers requests. Each control batch takes up one
-//! offset and is invisible to consumers, so the next record gets the same offset as on the source.
+//! Fills holes with control batches on the destination, using WriteTxnMarkers requests. Each
+//! control batch takes up one offset and is invisible to consumers, so the next record gets the
+//! same offset as on the source.
 //!
 //! All waiting partitions of a broker share one request, and new batches wait for the next one.
 //! Wide holes use a separate connection, so that they never delay a small hole.

@@ -1,8 +1,8 @@
 //! The producer side of a mirror: sends each partition's queued batches to its leader on the
-//! destination, over one of that broker's connections (*lanes*).
+//! destination, over one of that broker's lanes.
 //!
-//! Each partition has an *append machine* (`domain::append`), a state machine that makes sure that
-//! every batch lands at its source offset. This module does the I/O and feeds it the responses.
+//! Each partition's append machine (`domain::append`) makes sure that every batch lands at its
+//! source offset. This module does the I/O and feeds it the responses.
 
 mod back_off;
 mod errors;
@@ -205,8 +205,7 @@ impl Appenders {
             let replicated_bytes = replicated.send(lane, &connection, Acks::All, cx, effects);
 
             partitions.each(&holes, |partition| {
-                // A hole is a range of offsets without records. Filling its first one moves the
-                // partition to another lane.
+                // Filling its first hole moves a partition to another lane.
                 if holes::fill(partition, cx, effects) {
                     self.note_losses(partition, cx);
                 }

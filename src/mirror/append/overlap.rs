@@ -1,7 +1,6 @@
-//! Fills *holes* (offsets without a record) with control batches without waiting for their
-//! replication, for partitions that would otherwise fall behind. This is called an *overlap*.
-//! WriteTxnMarkers responds only once the followers have the batches, so this polls the leader's
-//! log end offset to see when they are appended.
+//! Runs the overlap, which fills holes without waiting for replication, for partitions that would
+//! otherwise fall behind. WriteTxnMarkers responds only once the followers have the batches, so
+//! this polls the leader's log end offset to see when they are appended.
 //!
 //! A broker reads nothing from a connection while a request waits for the followers. So each
 //! pending request has its own connection, and all waiting partitions of a broker share the next

@@ -1,6 +1,6 @@
-//! Builds the Produce requests for one connection to a destination broker (a *lane*), sends them,
-//! and matches the responses to the batches. Each partition's append state machine decides whether
-//! its next batch may be sent, and with which producer epoch and sequence number.
+//! Builds the Produce requests for one lane to a destination broker, sends them, and matches the
+//! responses to the batches. Each partition's append state machine decides whether its next batch
+//! may be sent, and with which producer epoch and sequence number.
 
 use std::sync::Arc;
 
@@ -34,9 +34,8 @@ use crate::response::{BatchOutcome, Produced, Response, SentBatch};
 /// The maximum size of the records in one Produce request. A larger batch goes alone.
 pub(super) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 
-/// *Fillers* are placeholder records for offsets at which the source has no record. On the lane
-/// that carries them, a request takes no further batch once it covers this many offsets. With its
-/// last batch, it covers at most twice as many.
+/// On the lane that carries fillers, a request takes no further batch once it covers this many
+/// offsets. With its last batch, it covers at most twice as many.
 const FILL_OFFSETS: i64 = 200_000;
 
 /// The next requests of a lane, while they are put together.
@@ -46,8 +45,7 @@ pub(super) struct PendingRequests {
     pub(super) normal: Request,
     /// With acks=all.
     pub(super) replicated: Request,
-    /// Partitions whose next queue entry is not a batch but a *hole*, a range of offsets without
-    /// records.
+    /// Partitions whose next queue entry is not a batch but a hole.
     pub(super) holes: Vec<PartitionKey>,
 }
 
@@ -149,9 +147,8 @@ pub(super) fn draft(
         };
 
         if partition.machine().is_overlapping() {
-            // The partition is *overlapping*: it appends while earlier control batches are still
-            // replicating. This call may pause that. The state machine then checks the leader's log
-            // instead of taking the batch.
+            // The partition is overlapping, and this call may pause that. The state machine then
+            // checks the leader's log instead of taking the batch.
             partition.continue_overlap(cx);
         }
         match partition.append(&span, wants_acks_all(partition, cx), now_ms) {

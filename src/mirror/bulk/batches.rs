@@ -1,6 +1,4 @@
-//! Prepares the next batch of a partition during a *bulk fill*, which fills the holes of a
-//! compacted topic (offsets without a record) with keyless records (*fillers*) that the log cleaner
-//! removes later.
+//! Prepares the next batch of a partition during a bulk fill.
 //!
 //! It replaces the holes and batches at the front of the queue with one batch that includes the
 //! fillers, and holds back the entries that the fill does not allow yet. `append` sends the batch.
@@ -22,8 +20,7 @@ use crate::partition::{Entry, Partition, Queued};
 /// hole, which a queue without holes repeats for each request.
 const MAX_ENTRIES: usize = 4_096;
 
-/// What the sender on a destination connection (a *lane*) does with the first entry of a
-/// partition's queue.
+/// What the sender on a lane does with the first entry of a partition's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FrontAction {
     /// The lane appends the entry as usual.
@@ -122,9 +119,8 @@ fn count_fillable_entries(partition: &Partition, bounds: Bounds, may_join: bool)
 }
 
 /// True if this process may append fillers. The partition must still be assigned to it. Also, any
-/// *gap* (records that the source deleted before they were mirrored) must already be saved in the
-/// state topic. Once a gap is filled, a process that mirrors the partition later could not tell
-/// this data loss from a harmless hole.
+/// gap must already be saved in the state topic. Once a gap is filled, a process that mirrors the
+/// partition later could not tell this data loss from a harmless hole.
 fn may_fill(partition: &Partition, cx: &Context) -> bool {
     cx.ownership.owns(partition.name()) && !partition.recorded().may_lack_gap()
 }

@@ -1,9 +1,8 @@
-//! Checks whether a *bulk fill* is safe before it starts.
+//! Checks whether a bulk fill is safe before it starts.
 //!
-//! A bulk fill keeps the offsets of a compacted topic identical by writing keyless records
-//! (*fillers*) into its holes, and relies on the destination's log cleaner to remove them. Anything
-//! that would leave fillers in the log is a blocker. Otherwise the check returns each partition's
-//! *horizon*: the latest timestamp that a segment with fillers may contain.
+//! The fill relies on the destination's log cleaner to remove its fillers. Anything that would
+//! leave fillers in the log is a blocker. Otherwise the check returns each partition's *horizon*:
+//! the latest timestamp that a segment with fillers may contain.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

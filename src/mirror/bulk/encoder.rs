@@ -1,9 +1,8 @@
-//! Encodes the batches of a *bulk fill* on worker threads.
+//! Encodes the batches of a bulk fill on worker threads.
 //!
-//! A bulk fill keeps the offsets of a compacted topic identical by writing keyless records
-//! (*fillers*) into its holes, which the log cleaner removes later. Each job turns the first
-//! entries of a partition's queue into one batch of records and fillers. The result is kept here
-//! until the next Produce request takes it; `batches` then puts it into the queue.
+//! Each job turns the first entries of a partition's queue into one batch of records and fillers.
+//! The result is kept here until the next Produce request takes it; `batches` then puts it into the
+//! queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
-//! Runs the *bulk fill* that speeds up the initial copy of a compacted topic. Its holes are filled
-//! with keyless records (*fillers*) while compaction is off, and the log cleaner then removes them.
+//! Runs the bulk fill that speeds up the initial copy of a compacted topic. Its fillers are keyless
+//! records, which are appended while compaction is off. The log cleaner then removes them.
 //!
 //! The state machine [`Bulk`](truemirror_domain::partition::Bulk) decides the stages. This module
-//! sends its requests: it *checks* that a fill is safe, *observes* whether the brokers have applied
-//! a stage's topic configs, and *scans* the replicas for remaining fillers. The process that
-//! coordinates the mirror changes the configs, based on the stages in the state topic.
+//! sends its requests: it checks that a fill is safe, observes whether the brokers have applied a
+//! stage's topic configs, and scans the replicas for remaining fillers. The mirror's coordinator
+//! changes the configs, based on the stages in the state topic.
 
 mod batches;
 mod check;

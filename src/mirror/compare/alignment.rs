@@ -1,7 +1,6 @@
-//! Schedules the *alignment* of each partition: before it appends, the destination's log is
-//! compared with the source's, to make sure that mirroring continues a matching log. Only a few
-//! partitions are compared at a time. `verify::alignment` does the comparison, and this file passes
-//! the result to the partition.
+//! Schedules the alignment of each partition, which makes sure that mirroring continues a matching
+//! log. Only a few partitions are compared at a time. `verify::alignment` does the comparison, and
+//! this file passes the result to the partition.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::ready;

@@ -1,5 +1,5 @@
-//! Checks the end of a destination log for *unconfirmed* offsets, before it is compared with the
-//! source or mirroring of it is stopped.
+//! Checks the end of a destination log for unconfirmed offsets, before it is compared with the
+//! source or the partition is stopped.
 //!
 //! To go faster, some appends are sent without waiting for earlier ones to replicate. If two leader
 //! elections happen while such an append is in flight, it can land at the wrong offset. This file

@@ -1,6 +1,5 @@
-//! Fetches the partitions that are lagging, round-robin and on separate connections, so that the
-//! long poll for all other partitions stays small and fast. A partition has a *backlog* if its
-//! records did not fit into the long poll's response. `domain::throughput::fetch_sizes` sizes the
+//! Fetches the partitions that have a backlog, round-robin and on separate lanes, so that the long
+//! poll for all other partitions stays small and fast. `domain::throughput::fetch_sizes` sizes the
 //! requests.
 
 use std::collections::{BTreeSet, VecDeque};

@@ -1,6 +1,6 @@
 //! Moves the batches of a Fetch response into their partition's queue. A batch is queued unchanged,
 //! or re-encoded by a worker first. Offsets without a visible record, such as aborted records and
-//! transaction markers, are queued as *holes*, which are filled on the destination.
+//! transaction markers, are queued as holes.
 
 use std::fmt;
 use std::sync::Arc;

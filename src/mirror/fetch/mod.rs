@@ -1,8 +1,7 @@
 //! The consumer side of a mirror: sends Fetch requests to the source and queues the batches.
 //!
-//! A *fetcher* serves the partitions that share a source leader and a destination leader. It keeps
-//! long polls open for the partitions that are caught up (`sessions`), and sends separate requests
-//! for those with a *backlog*, whose records did not fit into a long poll's response.
+//! Each fetcher keeps long polls open for the partitions that are caught up (`sessions`), and sends
+//! separate requests for those with a backlog.
 
 mod backlog;
 mod batches;

@@ -35,7 +35,7 @@ const SMALLEST_ROOM: usize = 64 * 1024;
 /// lagging partitions, even if its partition is caught up.
 const JOB_BYTES: usize = 128 * 1024;
 
-/// One piece of a partition's Fetch response: a batch, or a *hole* (offsets without a record).
+/// One piece of a partition's Fetch response: a batch, or a hole.
 #[derive(Debug)]
 pub(super) enum Part {
     Batch(RawBatch),

@@ -30,8 +30,8 @@ use crate::response::PartitionResponse;
 use crate::timed_cluster::TimedCluster;
 
 /// The source may itself be the destination of another mirror, which may have written temporary
-/// placeholder records (*fillers*) that must not be copied. This is the pause between fetches until
-/// they are gone. Each such fetch decompresses a large batch.
+/// fillers that must not be copied. This is the pause between fetches until they are gone. Each
+/// such fetch decompresses a large batch.
 const FILLERS_PAUSE: Duration = Duration::from_secs(2);
 
 /// The request that a partition's response belongs to.
@@ -282,10 +282,10 @@ fn fetch_queue_again(partition: &mut Partition, effects: &mut Effects) -> bool {
     was_ahead
 }
 
-/// Checks whether a fetch from `offset` made progress. An empty response does not prove a *hole*, a
-/// range of offsets without records: a broker with slow tiered storage also returns one, and a
-/// placeholder that is written in place of a real record could not be undone. So the fetch is
-/// repeated until a batch arrives or the log start offset advances.
+/// Checks whether a fetch from `offset` made progress. An empty response does not prove a hole: a
+/// broker with slow tiered storage also returns one, and a filler that is written in place of a
+/// real record could not be undone. So the fetch is repeated until a batch arrives or the log start
+/// offset advances.
 pub(super) fn check_progress(
     partition: &mut Partition,
     offset: i64,

@@ -2,8 +2,7 @@
 //! mirrored.
 //!
 //! Fetches use read_committed, so the source sends nothing from its last stable offset on. Only a
-//! *stop*, which ends mirroring for a switch or failover, reads the *undecided* offsets beyond it,
-//! and treats the transactions that are still open as aborted.
+//! stop reads the undecided offsets, and treats the transactions that are still open as aborted.
 
 use truemirror_domain::records::aborted::Aborted;
 use truemirror_domain::types::{BatchHeader, LeaderEpoch, ProducerId};

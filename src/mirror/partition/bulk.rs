@@ -1,6 +1,5 @@
-//! The per-partition side of a *bulk fill*, which fills the holes of a compacted topic with keyless
-//! records that the log cleaner removes later. It collects the inputs for the [`Bulk`] state
-//! machine, and records the fill's stages in the state topic. `crate::bulk` sends the requests.
+//! The per-partition side of a bulk fill. It collects the inputs for the [`Bulk`] state machine,
+//! and records the fill's stages in the state topic. `crate::bulk` sends the requests.
 
 use tokio::time::Instant;
 use truemirror_domain::fill::{FillRange, FillStage, FillStrategy, Kind, Method, choose, is_slow};

@@ -1,5 +1,5 @@
 //! Applies `mirror.policy.on_gap` when the source has removed data before it was mirrored: either
-//! records (a *gap*), or tombstones that compaction has dropped while the mirror lagged. The
+//! the records of a gap, or tombstones that compaction has dropped while the mirror lagged. The
 //! partition then fails, or records the loss and continues.
 
 use std::time::Duration;

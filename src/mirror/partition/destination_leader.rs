@@ -1,5 +1,5 @@
-//! Tracks a partition's leader on the destination, and which connection to that broker (*lane*) its
-//! Produce requests use.
+//! Tracks a partition's leader on the destination, and which lane to that broker its Produce
+//! requests use.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ pub(crate) struct DestinationLeader {
     /// How often the lane had lost its connection when the partition last read the leader's log.
     /// After another loss, it must read the log again before it sends.
     lane_losses: u64,
-    /// This process has filled a *hole* in the partition, a range of offsets without records, with
-    /// control batches. From then on, the batch before each further hole waits for the followers.
+    /// This process has filled a hole in the partition with control batches. From then on, the
+    /// batch before each further hole waits for the followers.
     has_holes: bool,
     /// The broker on whose lane the partition is queued as ready to send. Entries on the lanes of
     /// earlier leaders are stale.

@@ -1,7 +1,6 @@
 //! Tracks the offsets that a partition must fill on the destination because the source has no
-//! record there: the *prefix* before the log start offset, a *gap* of expired records, or *holes*
-//! from compaction and transactions. It gathers the inputs from which [`choose`] picks a fill
-//! method, and records the [`FillStage`].
+//! record there: the lead-in, a gap, or holes. It gathers the inputs from which [`choose`] picks a
+//! fill method, and records the [`FillStage`].
 
 use std::time::Duration;
 

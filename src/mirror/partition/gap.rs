@@ -1,7 +1,6 @@
-//! The per-partition state for filling a *gap*, a range of offsets that the source deleted before
-//! they were mirrored. The fast method writes empty records and then deletes them, so it is used
-//! only while no consumer group reads the topic. If mirroring stops midway, those records must be
-//! deleted first. `gaps` sends the requests.
+//! The per-partition state for filling a gap. The fast method writes empty records and then deletes
+//! them, so it is used only while no consumer group reads the topic. If mirroring stops midway,
+//! those records must be deleted first. `gaps` sends the requests.
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Reads and records the [history](truemirror_domain::failback::history) of a partition: which
-//! offsets both logs have in common from each *turn*, a period of mirroring in one direction. A
-//! later failback relies on it. The history also decides which old records the destination keeps
-//! when the source's log start offset advances.
+//! offsets both logs have in common from each turn. A later failback relies on it. The history also
+//! decides which old records the destination keeps when the source's log start offset advances.
 
 use tracing::warn;
 use truemirror_coordinator::{Earlier, compaction_notes};
@@ -169,10 +168,9 @@ impl Partition {
         }
     }
 
-    /// A mirror can skip old records with `mirror.topics.start` (a *late start*). This reads where
-    /// mirroring began in this direction and in the opposite one. Records that the opposite
-    /// direction skipped exist only on the destination, and must be kept. The destination's log
-    /// ends at `log_end`.
+    /// A mirror can skip old records with `mirror.topics.start`. This reads where mirroring began
+    /// in this direction and in the opposite one. Records that the opposite direction skipped exist
+    /// only on the destination, and must be kept. The destination's log ends at `log_end`.
     fn read_late_start(&mut self, log_end: i64, cx: &Context) {
         let model = cx.parts.states.model();
         let ids = self.topic_ids();

@@ -2,10 +2,6 @@
 //! machine that moves it between MIRRORING, PAUSED, STOPPED, FAILED and the states in between. This
 //! file feeds it events and executes its effects: state writes, fencing, logging and scheduling.
 //! `machine` is the partition's other state machine, which orders its appends.
-//!
-//! A *stop* ends mirroring for a switch or failover. A *turn* is a period of mirroring in one
-//! direction; the state topic stores how far it has copied. *Fillers* are placeholders for offsets
-//! at which the source has no record.
 
 use tokio::time::Instant;
 use tracing::{debug, error, info};
@@ -102,8 +98,7 @@ impl Partition {
 
         let is_first = self.machine.resume_cause() == ResumeCause::Started;
         // After a restart, the age of the first fetched record is taken as the length of an outage.
-        // That does not apply just after a *takeover*, in which truemirror led the partition as a
-        // broker.
+        // That does not apply just after a takeover.
         let follows_takeover = self.takeover.take_just_ended();
         let continues_copy =
             is_first && !follows_takeover && self.logs.destination_start < Some(cursor);

@@ -1,7 +1,7 @@
-//! Counts the records that are left on the source when mirroring of a partition is ended for a
-//! switch or failover (a *stop*) before it has caught up. The count goes into the result of the
-//! stop and into a warning. It is reported as unknown unless it can be proven. The partition's
-//! lifecycle decides when to give up copying the last records.
+//! Counts the records that are left on the source when a partition is stopped before it has caught
+//! up. The count goes into the result of the stop and into a warning. It is reported as unknown
+//! unless it can be proven. The partition's lifecycle decides when to give up copying the last
+//! records.
 
 use std::time::Duration;
 

@@ -1,10 +1,6 @@
 //! [`Partition`] holds everything that this process knows about one mirrored partition: its
-//! lifecycle, its queue of fetched batches, both leaders, and the *append machine*, the state
-//! machine that makes each batch land at its source offset. The submodules add one concern each,
-//! and the other components of the mirror send the requests.
-//!
-//! A *stop* ends mirroring for a switch or failover. A *hole* is a range of offsets without
-//! records.
+//! lifecycle, its queue of fetched batches, both leaders, and the append machine. The submodules
+//! add one concern each, and the other components of the mirror send the requests.
 
 mod bulk;
 mod data_loss;
@@ -459,8 +455,7 @@ impl Partition {
 
     // ---- facts
 
-    /// True if the partition awaits no response from the destination, and truemirror is not leading
-    /// it as a broker (a *takeover*).
+    /// True if the partition awaits no response from the destination, and is not in a takeover.
     pub(crate) fn is_drained(&self) -> bool {
         self.machine.in_flight() == 0
             && !self.machine.is_filling()

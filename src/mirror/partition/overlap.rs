@@ -1,9 +1,8 @@
-//! Decides when a partition begins, continues and pauses an *overlap*.
+//! Decides when a partition begins, continues and pauses an overlap.
 //!
-//! To keep offsets identical, the mirror writes a control record at each offset where the source
-//! has no visible record (a *hole*), such as a transaction marker. Normally, these control records
-//! wait for the followers, and so does the batch before them. A partition with many transactions
-//! can fall behind that way. During an overlap, its appends wait only for the leader.
+//! Normally, the control records that fill a hole wait for the followers, and so does the batch
+//! before them. A partition with many transactions can fall behind that way. During an overlap, its
+//! appends wait only for the leader.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! The queue of one partition: what has been fetched from the source but not yet acknowledged by
-//! the destination, in offset order. An entry is a batch, or a *hole*, a range of offsets without
-//! records that must be filled on the destination. Batches that a worker is still re-encoding keep
-//! their position through a placeholder.
+//! the destination, in offset order. An entry is a batch or a hole. Batches that a worker is still
+//! re-encoding keep their position through a placeholder.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -30,8 +29,7 @@ pub(crate) struct Queued {
     pub(crate) span: Span,
     pub(crate) batch: RawBatch,
     pub(crate) reservation: Arc<Reservation>,
-    /// The number of its offsets that contain placeholder records (*fillers*), which were added to
-    /// the batch to fill holes in bulk.
+    /// The number of its offsets that contain the fillers of a bulk fill.
     pub(crate) fillers: u64,
 }
 
@@ -192,8 +190,7 @@ pub(crate) struct Queue {
     flow: Flow,
     /// The next offset to fetch.
     reading: Reading,
-    /// The source's leader epoch of the batch before the *cursor*, the next offset to append at the
-    /// destination.
+    /// The source's leader epoch of the batch before the cursor.
     cursor_epoch: LeaderEpoch,
     /// Source transactions whose first records were skipped by an attempt to stop mirroring that
     /// was then interrupted. Their remaining records are skipped too.

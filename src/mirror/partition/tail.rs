@@ -1,7 +1,7 @@
 //! Tracks how much of the end of a destination log is known to be correct. After two leader
 //! elections in quick succession, the last append may have been
-//! [misplaced](truemirror_domain::append::unconfirmed), that is, written at the wrong offset. Those
-//! offsets are *unconfirmed* until they are compared with the source.
+//! [misplaced](truemirror_domain::append::unconfirmed). Those offsets are unconfirmed until they
+//! are compared with the source.
 
 use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 

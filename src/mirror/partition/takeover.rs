@@ -1,7 +1,5 @@
-//! The state of a partition before and during a *takeover*, in which truemirror briefly joins the
-//! destination cluster as a broker and leads the partition. Its log can then skip the offsets at
-//! which the source has no record (*holes*), instead of filling them with placeholders. `takeovers`
-//! decides when that is needed and runs it.
+//! The state of a partition before and during a takeover. `takeovers` decides when one is needed
+//! and runs it.
 //!
 //! The partition's append state machine is idle meanwhile. So it fetches, appends, fills and
 //! verifies nothing, and ignores new leaders.

@@ -1,7 +1,6 @@
-//! Computes up to which offset the destination's oldest records may be deleted now (a *trim*), so
-//! that its log start offset follows the source's. The trim is delayed until consumer offset sync
-//! has caught up; `domain::partition::SourceStarts` explains why. `retention` sends the
-//! DeleteRecords requests.
+//! Computes up to which offset a copy may be trimmed now, so that its log start offset follows the
+//! source's. The trim is delayed until consumer offset sync has caught up;
+//! `domain::partition::SourceStarts` explains why. `retention` sends the DeleteRecords requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,8 +92,8 @@ impl Partition {
         };
 
         // A trim target is only valid while this process owns the partition, and only for the two
-        // topics whose logs were compared. A trim also needs a real leader, and there is none while
-        // truemirror itself leads the partition as a broker (a takeover).
+        // topics whose logs were compared. A trim also needs a real leader, and there is none
+        // during a takeover.
         is_due
             && cx.ownership.owns(self.name())
             && self.has_same_topics(cx)
@@ -110,8 +109,8 @@ impl Partition {
         self.source_starts.note_response(heard_at, max_outage);
         let delayed = self.source_starts.delayed(start, heard_at, delay);
 
-        // Placeholders for records that expired before they were mirrored (a gap) are deleted
-        // without delay. The operator is told about the missing records in any case.
+        // The fillers of a gap are deleted without delay. The operator is told about the missing
+        // records in any case.
         let gap_end = self.recorded.data_loss().gap.map(|(_, end)| end);
         delayed.max(gap_end)
     }

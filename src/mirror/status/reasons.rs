@@ -1,9 +1,8 @@
-//! Builds the status of one partition that operators see: its offsets, its lag, and a *reason*, the
-//! sentence that explains why it has failed, is waiting or is lagging.
+//! Builds the status of one partition that operators see: its offsets, its lag, and the reason why
+//! it has failed, is waiting or is lagging.
 //!
 //! Each function below recognizes one cause, and the first that applies is shown. Several causes
-//! concern *filling*: to keep offsets identical, the mirror writes placeholders for offsets that
-//! have no record on the source (*holes*), which can take a long time.
+//! concern fills, which can take a long time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -160,7 +159,6 @@ fn reason_of_state(partition: &Partition, cx: &Context) -> Option<Reason> {
 }
 
 /// The reason if the partition is waiting for a takeover, is in one, or needs one that has failed.
-/// In a takeover, truemirror briefly leads the partition as a broker to skip offsets.
 fn takeover(partition: &Partition, now: Instant) -> Option<Reason> {
     let reason = partition.takeover().reason(now)?;
     if partition.takeover().is_led() {

@@ -1,7 +1,6 @@
-//! Does the I/O for *stopping* a partition in a switch or failover: the last records are copied if
-//! the source is reachable, and the partition becomes STOPPED and writable. This module reads the
-//! source's end offsets and collects the other inputs. The lifecycle in `domain::partition` decides
-//! each step.
+//! Does the I/O for the stop of a partition, which first copies the last records if the source is
+//! reachable. This module reads the source's end offsets and collects the other inputs. The
+//! lifecycle in `domain::partition` decides each step.
 
 mod source_liveness;
 mod undecided;

@@ -1,7 +1,6 @@
-//! Reads the source's *undecided* records, those after its last stable offset, when a partition is
-//! stopped for a switch or failover. Committed records of other producers may lie between the
-//! records of an open transaction, and must still be mirrored. This runs only after everything
-//! before the last stable offset has been copied.
+//! Reads the source's undecided records when a partition is stopped. Committed records of other
+//! producers may lie between the records of an open transaction, and must still be mirrored. This
+//! runs only after everything before the last stable offset has been copied.
 //!
 //! A stop does not wait for transactions. An open transaction counts as aborted, so that the
 //! destination has nothing undecided.

@@ -1,8 +1,7 @@
 //! Packs the source's batches into *chunks*, the bytes that followers fetch during a takeover.
 //!
-//! In a takeover, truemirror briefly leads a destination partition as a broker. Followers accept a
-//! log that skips offsets. So the chunks contain the same committed records as ordinary appends
-//! would, but need no placeholders for the offsets without records (*holes*) in between.
+//! Followers accept a log that skips offsets. So the chunks contain the same committed records as
+//! ordinary appends would, but need no fillers for the holes in between.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,9 +1,8 @@
-//! Fetches from the source during a *takeover*, in which truemirror briefly leads destination
-//! partitions as a broker and serves records directly to their followers.
+//! Fetches from the source during a takeover, which serves records directly to the destination's
+//! followers.
 //!
-//! A *feed* reads one partition and passes its records on in chunks, leaving out the offsets
-//! without records (*holes*). On any error it simply ends: normal mirroring resumes afterwards,
-//! hits the same error and reports it.
+//! A *feed* reads one partition and passes its records on in chunks, leaving out the holes. On any
+//! error it simply ends: normal mirroring resumes afterwards, hits the same error and reports it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

@@ -1,7 +1,5 @@
-//! Schedules a mirror's *takeovers*. In a takeover, truemirror briefly joins the destination
-//! cluster as a broker and leads some partitions, so that their logs can skip offsets without
-//! records, instead of filling them with placeholders (*fillers*). A partition either *jumps* to a
-//! new log start offset, or gets records from the source through a *feed*.
+//! Schedules a mirror's takeovers, which let logs skip offsets instead of filling them. A partition
+//! either jumps to a new log start offset, or gets records from the source through a feed.
 //!
 //! This module batches the waiting partitions and runs one [`takeover`](truemirror_takeover) at a
 //! time. A *tidy* hands back the partitions that a crashed process was leading.
@@ -72,8 +70,8 @@ pub(crate) fn delays_appends(
     }
 
     let reached = partition.machine().acknowledged_end();
-    // The offsets before the source's log start offset (the prefix) are never filled by appends if
-    // there are more than `prefix_limit`. The partition waits until a takeover is possible.
+    // A lead-in is never filled by appends if it is longer than `prefix_limit`. The partition waits
+    // until a takeover is possible.
     let is_above_limit = partition.state().prefix().is_some_and(|prefix| {
         prefix.end_offset.saturating_sub(reached) > fill.prefix_limit
             && partition.fill_stage() != FillStage::Prefix

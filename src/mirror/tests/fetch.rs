@@ -1,6 +1,5 @@
-//! Tests how a mirror handles Fetch responses from the source: errors, truncated logs, offsets
-//! without visible records (*holes*), records that expired before they were mirrored (*gaps*), and
-//! partitions that are catching up (*backlogs*).
+//! Tests how a mirror handles Fetch responses from the source: errors, truncated logs, holes, gaps
+//! and backlogs.
 
 #![cfg(test)]
 

@@ -288,9 +288,8 @@ impl Harness {
         assert_eq!(self.partition(key).machine().cursor(), Some(end));
     }
 
-    /// Begins to fill the next range of offsets without records (a *hole*). The mirror normally
-    /// does that once it is connected to the destination's leader, which never happens in the
-    /// harness.
+    /// Begins to fill the next hole. The mirror normally does that once it is connected to the
+    /// destination's leader, which never happens in the harness.
     pub(super) fn fill(&mut self, key: PartitionKey) {
         self.with(key, append::holes::fill);
     }

@@ -1,6 +1,5 @@
 //! Tests that a process writes to a partition only while it owns it: when the group revokes and
-//! reassigns the partition, and when its *lease* expires. The lease is the time after a successful
-//! group heartbeat in which the process can be sure that its partitions have not moved.
+//! reassigns the partition, and when its lease expires.
 
 #![cfg(test)]
 

@@ -1,5 +1,5 @@
-//! Tests the queue between fetch and append: filling holes (offsets without records), and freeing
-//! the memory of a stalled queue.
+//! Tests the queue between fetch and append: filling holes, and freeing the memory of a stalled
+//! queue.
 
 #![cfg(test)]
 

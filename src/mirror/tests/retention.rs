@@ -1,6 +1,5 @@
-//! Tests the handling of log start offsets: the placeholders that fill the offsets before the
-//! source's first record (the *prefix*), and records that another program has deleted from the
-//! destination.
+//! Tests the handling of log start offsets: the fillers of the lead-in, and records that another
+//! program has deleted from the destination.
 
 #![cfg(test)]
 

@@ -1,6 +1,5 @@
-//! Tests *stopping* a partition for a switch or failover when the source is slow, unresponsive or
-//! dead, or when responses are lost. A stop first tries to copy the last records, and may then
-//! write a *fence*, a control record that makes brokers reject late appends.
+//! Tests stopping a partition when the source is slow, unresponsive or dead, or when responses are
+//! lost. A stop first tries to copy the last records, and may then write an epoch barrier.
 
 #![cfg(test)]
 

@@ -1,5 +1,4 @@
-//! Tests *takeovers*, in which truemirror briefly leads a destination partition as a broker to skip
-//! offsets: when a partition requests one, what it may do meanwhile, and how it resumes.
+//! Tests takeovers: when a partition requests one, what it may do meanwhile, and how it resumes.
 
 #![cfg(test)]
 
@@ -38,7 +37,7 @@ impl Harness {
         harness
     }
 
-    /// Sets up a partition at offset 10 that finds no records up to `end_offset` (a *hole*).
+    /// Sets up a partition at offset 10 that finds a hole up to `end_offset`.
     fn before_hole(&mut self, end_offset: i64) -> PartitionKey {
         let key = self.mirroring(10);
         self.partition(key).push_hole(end_offset, LeaderEpoch(1));

@@ -1,8 +1,5 @@
-//! Reads what a *replay* needs from both clusters of a mirror. A replay sends the records in a
-//! *rescue topic* to the cluster that clients now use. They were saved there before a repair
-//! removed them from a diverged topic. This file lists the rescue topics, and finds that active
-//! cluster for each topic. A mirror's *pair* is the mirror in the opposite direction, if one is
-//! configured.
+//! Reads what a replay needs from both clusters of a mirror. This file lists the rescue topics, and
+//! finds the active cluster for each topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
-//! The errors that end a *replay*, which sends the records saved in a rescue topic to the active
-//! cluster. They were saved before a repair removed them from a diverged topic. The messages tell
-//! the operator what to do.
+//! The errors that end a replay. The messages tell the operator what to do.
 
 use std::sync::Arc;
 

@@ -1,7 +1,5 @@
-//! The replay *journal*: a topic that records how far each rescue topic has been replayed. A
-//! *rescue topic* holds records that were saved before a repair removed them from a diverged topic,
-//! and a *replay* sends them to the active cluster. Every transaction of a replay writes one entry
-//! along with its records, so no record is sent twice.
+//! The replay *journal*: a topic that records how far each rescue topic has been replayed. Every
+//! transaction of a replay writes one entry along with its records, so no record is sent twice.
 //!
 //! A committed offset would not do, because it expires after a week and a second run would then
 //! send everything again. The journal is not mirrored. Each cluster has the entries for the records

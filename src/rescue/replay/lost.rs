@@ -1,10 +1,8 @@
-//! Keeps a *replay* in order if a second failover has lost some of the records that it had already
-//! sent. A replay sends the records in a *rescue topic*, which were saved before a repair removed
-//! them from a diverged topic, to the active cluster.
+//! Keeps a replay in order if a second failover has lost some of the records that it had already
+//! sent.
 //!
-//! The replay's progress log, the *journal*, counts the lost records as sent. The next repair saves
-//! them in a new rescue topic. The records that were still unsent in the old rescue topic must be
-//! sent after them.
+//! The journal counts the lost records as sent. The next repair saves them in a new rescue topic.
+//! The records that were still unsent in the old rescue topic must be sent after them.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,10 +1,9 @@
-//! `truemirror replay`: sends the records of a *rescue topic*, which were saved before a repair
-//! removed them from a diverged topic, to that topic on the active cluster. It first *surveys* the
-//! rescue topic for risks, such as overwriting newer values in a compacted topic. It deletes
-//! nothing.
+//! `truemirror replay`: sends the records of a rescue topic to their original topic on the active
+//! cluster. It first surveys the rescue topic for risks, such as overwriting newer values in a
+//! compacted topic. It deletes nothing.
 //!
 //! Each record arrives exactly once, because every transaction writes its records together with a
-//! progress entry in the *journal* topic. All replays into a topic share one transactional ID. A
+//! progress entry in the journal topic. All replays into a topic share one transactional ID. A
 //! replay initializes this ID before it reads the journal, which fences all earlier replays.
 
 pub mod clusters;

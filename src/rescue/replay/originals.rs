@@ -1,7 +1,6 @@
-//! Reads records from a *rescue topic*, where they were saved before a repair removed them, and
-//! restores their original offset, timestamp and headers. A `Finder` then checks whether the active
-//! topic or another rescue topic has the same record, so that a replay, which sends them to the
-//! active cluster, does not create a duplicate.
+//! Reads records from a rescue topic and restores their original offset, timestamp and headers. A
+//! `Finder` then checks whether the active topic or another rescue topic has the same record, so
+//! that a replay does not create a duplicate.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};

@@ -1,7 +1,6 @@
-//! Replays one partition of a *rescue topic*, which holds records that were saved before a repair
-//! removed them. It sends each saved record to the active cluster, unless it is already there or
-//! was saved twice. In a compacted topic, a record is also skipped if a client has since written a
-//! newer value for its key.
+//! Replays one partition of a rescue topic. It sends each saved record to the active cluster,
+//! unless it is already there or was saved twice. In a compacted topic, a record is also skipped if
+//! a client has since written a newer value for its key.
 
 use bytes::Bytes;
 use truemirror_domain::replay::keys::NewerKeys;

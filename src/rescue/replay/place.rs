@@ -1,5 +1,4 @@
-//! The types that locate a topic for a *replay*, which sends the records in a rescue topic (saved
-//! before a repair removed them) to the active cluster. `ClusterTopic` is a topic on one of the two
+//! The types that locate a topic for a replay. `ClusterTopic` is a topic on one of the two
 //! clusters, with lookups of its offsets, and `Route` says where the records go.
 
 use std::sync::Arc;

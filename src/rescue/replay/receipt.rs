@@ -1,5 +1,4 @@
-//! Leaves a *receipt* for a replay on the cluster that has the rescue topic. A *replay* sends the
-//! records in that topic, which were saved before a repair removed them, to the active cluster.
+//! Leaves a receipt for a replay on the cluster that has the rescue topic.
 //!
 //! A replay records its progress in a journal topic on the active cluster, which is lost if that
 //! cluster is rebuilt. The receipt, in the standby's journal, lasts as long as the rescue topic: it

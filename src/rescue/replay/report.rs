@@ -1,5 +1,4 @@
-//! The progress counters and the result of a *replay*, which sends the records of one rescue topic
-//! (saved before a repair removed them) to the active cluster. The command prints them.
+//! The progress counters and the result of the replay of one rescue topic. The command prints them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,7 +1,6 @@
-//! Samples the active topic before a *replay*, which sends it the records that were saved in a
-//! rescue topic after a failover. The samples warn of two surprises for consumers: the replay's
-//! transactions may add the topic's first transaction markers, or an application may have produced
-//! the same records again since the failover.
+//! Samples the active topic before a replay. The samples warn of two surprises for consumers: the
+//! replay's transactions may add the topic's first transaction markers, or an application may have
+//! produced the same records again since the failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 

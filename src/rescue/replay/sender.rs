@@ -1,6 +1,5 @@
-//! The transactional producer of a *replay*, which sends the records of a rescue topic (saved
-//! before a repair removed them) to the active cluster, one partition at a time. Each transaction
-//! also writes its progress to a journal topic, so that an interrupted replay resumes without
+//! The transactional producer of a replay, which sends one partition at a time. Each transaction
+//! also writes its progress to the journal, so that an interrupted replay resumes without
 //! duplicates.
 
 use std::ops::Range;

@@ -1,6 +1,5 @@
-//! Checks the active topic before a *replay* sends it the records that were saved in a rescue topic
-//! after a failover. truemirror must have the required permissions, and the topic's retention must
-//! not delete the old records right away.
+//! Checks the active topic before a replay. truemirror must have the required permissions, and the
+//! topic's retention must not delete the old records right away.
 
 use std::slice::from_ref;
 use std::sync::Arc;

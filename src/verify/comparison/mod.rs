@@ -2,10 +2,9 @@
 //! three results, so that they cannot disagree: whether mirroring may continue, the offset at which
 //! a repair truncates the destination, and the offset from which it first saves the records.
 //!
-//! The difficulty is compaction, which can legitimately remove a record from either log. A *filler*
-//! is a control record that truemirror wrote for an offset without a source record. A *turn* is a
-//! period of mirroring in one direction. A *stop* ends it in a switch or failover, and may write a
-//! control record to the log that was mirrored into.
+//! The difficulty is compaction, which can legitimately remove a record from either log. A log that
+//! was mirrored into can also have control records of truemirror's own: fillers, and the epoch
+//! barrier of a stop.
 
 mod tests;
 

@@ -1,7 +1,6 @@
 //! Tests the rules that decide where two logs diverge: individual cases, and properties over all
-//! pairs of small logs. A *filler* is a control record that truemirror wrote for an offset without
-//! a source record. A *stop* ends mirroring in a switch or failover, and may write such a record
-//! too.
+//! pairs of small logs. The fillers in these logs are control records, like the epoch barrier of a
+//! stop.
 
 #![cfg(test)]
 
