@@ -11,7 +11,7 @@ use truemirror_domain::state_topic::state::DesiredState;
 use crate::ReadModel;
 
 impl ReadModel {
-    /// The ACLs that the other mirrors claim, split into running and stopped mirrors.
+    /// The ACLs that the other mirrors reference, split into running and stopped mirrors.
     #[doc(hidden)]
     pub fn acl_claims(&self, mirror: &Arc<str>) -> AclReferences {
         let ours = self.mirror(mirror).unwrap_or_default();
@@ -31,8 +31,8 @@ impl ReadModel {
         claims
     }
 
-    /// The group configs that mirrors from other sources claim. In a conflict, the running mirror
-    /// with the lowest name wins.
+    /// The group configs that mirrors from other sources reference. In a conflict, the running
+    /// mirror with the lowest name wins.
     #[doc(hidden)]
     pub fn group_config_claims(&self, mirror: &Arc<str>) -> GroupConfigReferences {
         let mut claims = GroupConfigReferences::default();
@@ -49,7 +49,7 @@ impl ReadModel {
         claims
     }
 
-    /// The quotas that other mirrors claim: one entry for each running mirror with a different
+    /// The quotas that other mirrors reference: one entry for each running mirror with a different
     /// source cluster.
     #[doc(hidden)]
     pub fn quota_claims(&self, mirror: &Arc<str>) -> Vec<QuotaNotes> {

@@ -31,8 +31,8 @@ impl Handle {
     }
 
     /// Returns why it is not yet safe to end mirroring and make topics writable, or `None` if it
-    /// is. A process of version 0.1.0 can still append afterwards, unless a control record has
-    /// fenced its producer.
+    /// is. A process of version 0.1.0 can still append afterwards, unless an epoch barrier has been
+    /// written.
     #[doc(hidden)]
     pub fn old_version_blocker(&self) -> Option<String> {
         let membership = self.membership.borrow();

@@ -2,11 +2,12 @@
 //! filled with empty records, which a trim then removes. The same method fills the lead-in of a new
 //! topic.
 //!
-//! [`FillStage::Prefix`] is saved in the state topic before the first empty record is written. The
-//! partition then compares both logs again, finds that the source's log starts after the end of the
-//! destination's, and fills the offsets in between like a prefix. Any process that continues the
-//! partition later would do the same. The stage is removed after the trim, before the first real
-//! record is appended or the partition becomes STOPPED.
+//! [`FillStage::Prefix`], which despite its released name stands for a gap, is saved in the state
+//! topic before the first empty record is written. The partition then compares both logs again,
+//! finds that the source's log starts after the end of the destination's, and fills the offsets in
+//! between like a lead-in. Any process that continues the partition later would do the same. The
+//! stage is removed after the trim, before the first real record is appended or the partition
+//! becomes STOPPED.
 
 use std::ops::Range;
 

@@ -2,7 +2,7 @@
 //!
 //! A process relies on its assignment only while it has its lease, and has not missed a generation
 //! of the group. Both are checked before a write to the state topic, an append, or a request that
-//! brokers cannot fence, such as WriteTxnMarkers or DeleteRecords.
+//! no epoch barrier stops, such as WriteTxnMarkers or DeleteRecords.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -88,8 +88,8 @@ impl Ownership {
 
     pub(crate) fn append_permission(&self) -> AppendPermission {
         let lease = self.group.lease();
-        // Read the lease before the membership. A gap is published before the lease becomes valid
-        // again, so this order cannot see a renewed lease and miss the gap.
+        // Read the lease before the membership. A missed generation is published before the lease
+        // becomes valid again, so this order cannot see a renewed lease and overlook it.
         let has_lease = lease.may_decide();
         let contact = lease.last_contact();
         let is_in_grace = contact != self.frozen_after
@@ -112,8 +112,8 @@ impl Ownership {
         self.group.may_decide(partition) && self.group.membership().borrow().gaps == self.gaps
     }
 
-    /// Takes a new membership. True if it follows a gap: then the caller must forget what it knows
-    /// of its partitions.
+    /// Takes a new membership. True if a generation may have been missed: then the caller must
+    /// forget what it knows of its partitions.
     pub(crate) fn renew(&mut self, membership: &Membership) -> bool {
         std::mem::replace(&mut self.gaps, membership.gaps) != membership.gaps
     }

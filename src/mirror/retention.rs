@@ -59,8 +59,8 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     let is_added = topic.is_some_and(|topic| topic.has_added(name.partition));
     let is_new = partition.recorded().is_new() && !is_added;
     let limit = cx.parts.config.fill.prefix_limit;
-    // With the `takeover` method, truemirror joins the cluster as a broker and skips the prefix.
-    // That costs the same for any size, so `prefix_limit` does not apply.
+    // With the `takeover` method, truemirror skips the lead-in. That costs the same for any size,
+    // so `prefix_limit` does not apply.
     let jumps = cx.parts.config.fill.method == Method::Takeover;
     let is_gap = partition.fill_stage() == FillStage::Prefix;
 
@@ -72,8 +72,8 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     };
 
     match beginning {
-        // Nothing needs filling. Clear any prefix that the partition still remembers: its
-        // placeholders may have been deleted although the DeleteRecords response was lost.
+        // Nothing needs filling. Clear any lead-in that the partition still remembers: its fillers
+        // may have been deleted although the DeleteRecords response was lost.
         Beginning::Record => partition.on(Event::LeadIn(None), cx, effects),
         Beginning::Gap { end_offset } => {
             if !partition.bridge_gap(end_offset, cx, effects) {

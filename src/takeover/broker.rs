@@ -283,7 +283,7 @@ impl HeartbeatTask {
             let request = BrokerHeartbeatRequest {
                 broker_id: self.id,
                 broker_epoch: self.epoch,
-                // We do not read the metadata log, so claim to have all of it. The controller
+                // We do not read the metadata log, so report that we have all of it. The controller
                 // unfences a broker only if this offset is past its last registration record, which
                 // can be later than the broker epoch.
                 current_metadata_offset: i64::MAX,

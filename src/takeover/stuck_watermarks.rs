@@ -7,10 +7,10 @@
 //! never notices, because it appends again. truemirror waits for the high watermark first.
 //!
 //! No append is a safe way out. A control record takes an offset. A repeated batch is appended
-//! again if the broker has forgotten its producer, and after a fence there is no batch to repeat.
-//! So truemirror changes the partition instead: it swaps two replicas in the assignment, and swaps
-//! them back. That moves no data and elects no leader. The leader still decides which offsets are
-//! replicated, so every wait for a high watermark proves as much as before.
+//! again if the broker has forgotten its producer, and after an epoch barrier there is no batch to
+//! repeat. So truemirror changes the partition instead: it swaps two replicas in the assignment,
+//! and swaps them back. That moves no data and elects no leader. The leader still decides which
+//! offsets are replicated, so every wait for a high watermark proves as much as before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

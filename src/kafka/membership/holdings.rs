@@ -81,7 +81,8 @@ pub struct Membership {
     /// All members, this one included, in the order of their ids.
     pub members: Vec<Identity>,
     /// How often this member may have missed a generation. Another member may have owned its
-    /// partitions meanwhile.
+    /// partitions meanwhile. Despite its released name, this count has nothing to do with gaps in a
+    /// log.
     pub gaps: u64,
 }
 

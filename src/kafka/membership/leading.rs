@@ -171,8 +171,8 @@ fn read_subscription(
     let member = Member {
         id: Arc::clone(id),
         broker_id: Some(data.broker_id).filter(|broker| *broker >= BrokerId(0)),
-        // No member can know a generation that has not begun yet. Such a claim is from before the
-        // group was deleted and created again, so it is older than all others.
+        // No member can know a generation that has not begun yet. Such a subscription is from
+        // before the group was deleted and created again, so it is older than all others.
         generation: Some(subscription.generation_id)
             .filter(|claimed| *claimed < generation)
             .unwrap_or(BEFORE_FIRST_GENERATION),
@@ -320,8 +320,8 @@ fn decide(
     }
 
     // A restarted process is not really working on the partitions that `update_old_claims` has
-    // added to its claims. So its claim on each one that it does not get back is dropped, and the
-    // new owner need not wait a generation for the release.
+    // added to its owned partitions. So each one that it does not get back is removed from them,
+    // and the new owner need not wait a generation for the release.
     for Joined { member, .. } in members.iter_mut() {
         if let Some(earlier) = restarted.get(&member.id) {
             let target = assignment.target.get(&member.id).into_iter().flatten();
@@ -331,9 +331,9 @@ fn decide(
     share(&claims(members), work)
 }
 
-/// Brings claims up to date that are older than the last assignment, by adding the partitions that
-/// this assignment gave to the member. Returns these partitions for each member whose process has
-/// restarted.
+/// Updates each member's owned partitions if they are older than the last assignment, by adding the
+/// partitions that this assignment gave to the member. Returns these partitions for each member
+/// whose process has restarted.
 fn update_old_claims(
     members: &mut [Joined],
     last_plan: &Plan,
@@ -351,9 +351,9 @@ fn update_old_claims(
             // A new process owns nothing yet, and should get the partitions of its predecessor.
             restarted.insert(Arc::clone(&member.id), given.iter().cloned().collect());
         }
-        // A member that has not restarted has old claims because it has not joined this time, so
-        // the coordinator repeats its previous subscription. It owns the partitions of the last
-        // assignment until the coordinator removes it.
+        // A member that has not restarted has an old generation because it has not joined this
+        // time, so the coordinator repeats its previous subscription. It owns the partitions of the
+        // last assignment until the coordinator removes it.
         member.generation = last_plan.generation;
         member.owned.extend(given.iter().cloned());
     }
@@ -553,7 +553,7 @@ mod tests {
         .unwrap();
         let shares = given(&out);
         assert_eq!(shares[0].0.len(), 2);
-        // The coordinator repeats the claims of "a" from the generation before.
+        // The coordinator repeats the owned partitions of "a" from the generation before.
         let again = [joins("a", 4, &[0]), joins("b", 5, &shares[1].0)];
         let (_, out) = lead(6, &again, &work(4), Some(&first)).unwrap();
         assert_eq!(given(&out), shares);

@@ -4,7 +4,7 @@
 //! successful heartbeat renews its lease. The *work* is the list of partitions that need an owner.
 //!
 //! ```text
-//! find the coordinator -> JoinGroup (identity, claims) -> SyncGroup (assignment) -> heartbeats
+//! find the coordinator -> JoinGroup (identity, owned) -> SyncGroup (assignment) -> heartbeats
 //!                             ^                                                         |
 //!                             +-- rebalance, released partitions, new work (leader),    |
 //!                                 new configuration ------------------------------------+

@@ -74,7 +74,7 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     is_first
 }
 
-/// Queues the next batches of empty records that fill the prefix.
+/// Queues the next batches of empty records that fill the lead-in.
 pub(super) fn queue_prefix(
     partition: &mut Partition,
     empties: &mut Empties,

@@ -44,8 +44,8 @@ impl Partition {
         }
     }
 
-    /// The next range to fill: the rest of the prefix, the gap before the queue, or the holes up to
-    /// the last stable offset as estimated from the last response. `None` if no hole is known.
+    /// The next range to fill: the rest of the lead-in, the gap before the queue, or the holes up
+    /// to the last stable offset as estimated from the last response. `None` if no hole is known.
     pub(crate) fn fill_range(&self) -> Option<FillRange> {
         if let Some(prefix) = self.state().prefix() {
             let reached = self.machine.acknowledged_end().max(prefix.first_offset);

@@ -94,9 +94,9 @@ impl StopAccount {
     }
 
     /// Stores the end of the copied records, and warns if the source has or may have records that
-    /// the destination lacks. Call it before writing each control record that fences late appends:
-    /// a process that continues the stop later cannot tell that record from a copied offset. It
-    /// warns again if a leader election has shortened the destination's log since.
+    /// the destination lacks. Call it before writing each epoch barrier: a process that continues
+    /// the stop later cannot tell that record from a copied offset. It warns again if a leader
+    /// election has shortened the destination's log since.
     pub(super) fn end_copy(
         &mut self,
         mirror: &str,

@@ -88,7 +88,8 @@ pub(crate) struct Partition {
     source_starts: SourceStarts<Instant>,
     /// What this process has copied since the mirror last started on this topic.
     own_turn: OwnTurn,
-    /// The requests that may still reach the destination, which a stop must fence.
+    /// The requests that may still reach the destination, against which a stop needs an epoch
+    /// barrier.
     late_requests: LateRequests<Instant>,
     /// Decides whether appends may be sent while control batches are still replicating.
     overlap: Overlap,
@@ -527,8 +528,8 @@ impl Partition {
         }
     }
 
-    /// True in the last steps of a stop, which copy nothing more and fence late appends. Only the
-    /// end of the destination's log matters then.
+    /// True in the last steps of a stop, which copy nothing more and may write an epoch barrier.
+    /// Only the end of the destination's log matters then.
     pub(crate) fn is_fencing(&self) -> bool {
         self.state().stop().is_some_and(|stop| stop.is_last())
     }

@@ -48,7 +48,7 @@ impl Tail {
 
     /// Stores the result of checking a log that ends at `end`. Offsets that an earlier check left
     /// unconfirmed stay so as long as they are in the log, even if the mirror has since appended
-    /// the control record that fences its producer when mirroring stops.
+    /// the epoch barrier of a stop.
     pub(crate) fn judge(&mut self, end: i64, found: Option<UnconfirmedOffsets>) {
         let earlier = self.unconfirmed.filter(|offsets| offsets.end_offset <= end);
         self.unconfirmed = earlier.or(found);

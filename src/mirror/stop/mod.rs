@@ -82,8 +82,8 @@ pub(super) fn inputs(
     let can_append = machine.cursor().is_some() || partition.state().incomparable().is_some();
 
     // The log may still contain placeholder records that the log cleaner must remove. In that case,
-    // the control record that fences the mirror's producer is delayed until it rolls the segment,
-    // and the stop completes only after the cleaner has run.
+    // the epoch barrier is delayed until it rolls the segment, and the stop completes only after
+    // the cleaner has run.
     let has_fillers = partition.fill_stage().needs_cleaner();
     let high_watermark = if has_fillers {
         None

@@ -34,8 +34,8 @@ async fn records_dropped_while_empty_offsets_are_being_filled_are_fetched_again_
     harness.pass(Duration::from_secs(5));
     assert_eq!(queued(&mut harness, key), (1, 0));
     assert!(!harness.is_fetching(key), "nothing could be done with it");
-    // The log is unchanged. The first control record, which also fences earlier producer epochs, is
-    // written, and then those for the rest of the hole.
+    // The log is unchanged. The first control record, which is also an epoch barrier, is written,
+    // and then those for the rest of the hole.
     harness.end_read(key, 10);
     harness.filled(key, FillResponse::Written);
     harness.end_read(key, 11);
@@ -132,8 +132,8 @@ async fn empty_offsets_are_filled_only_if_all_earlier_records_are_replicated() {
     ] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
-        // The first hole is special, because its control record also fences earlier producer
-        // epochs. Fill one first, so that the hole under test is an ordinary one.
+        // The first hole is special, because its control record is also an epoch barrier. Fill one
+        // first, so that the hole under test is an ordinary one.
         harness.partition(key).push_hole(11, LeaderEpoch::NONE);
         harness.begin_fill(key);
         harness.pass_at_once(DRAIN);
