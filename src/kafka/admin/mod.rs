@@ -1,5 +1,20 @@
 //! Kafka's admin requests. This file has DescribeCluster and DescribeGroups, and the submodules
 //! have the rest. The caller chooses the broker and handles retries.
+//!
+//! # What the destination accepts
+//!
+//! ```text
+//! new_topics --> wanted topic --> negotiation (validate_only) --> accepted topic, concessions
+//! ```
+//!
+//! 1. `new_topics` says which configs each kind of topic should have, and which it requires. After
+//!    a rejection, `negotiation` finds the closest topic that the cluster accepts. `run` creates
+//!    that topic, and `check` reports it.
+//! 2. `check` has no rules of its own for this. `preflight/check/configs.rs` calls the same
+//!    functions for the overrides that hold a topic, and for the configs that a stop restores.
+//! 3. The ACL sync asks whether an ACL would be the first of its resource
+//!    (`domain::access::first_acls`), and then whether the destination is open by default
+//!    (`default_access`). If both are true, `sync/access/lockout_guard.rs` holds the ACL back.
 
 pub mod acls;
 pub mod broker_settings;

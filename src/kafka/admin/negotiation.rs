@@ -4,8 +4,7 @@
 //!
 //! A policy rejects a request as a whole, and gives its reason only as text. So truemirror starts
 //! with the minimum that the topic needs, and adds the other configs one at a time. Each value that
-//! it has to give up is a `Concession`. The `run` command uses the result for the real request, and
-//! `check` reports it.
+//! it has to give up is a `Concession`.
 
 use std::collections::BTreeSet;
 use std::fmt;
