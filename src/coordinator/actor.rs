@@ -4,6 +4,11 @@
 //! partition's writer, and then serves requests in a fixed order: make the changes on a draft of
 //! the state, append the resulting records, apply them, respond. It may do so only while this
 //! process holds its lease.  `Coordinators` chooses which partitions get an actor.
+//!
+//! The lease alone does not exclude a second writer, since a process can freeze after checking it.
+//! An append therefore counts only if it lands at the offset that this actor expects (`log`). After
+//! any failed append, the actor discards its `Shard`, the partition's state in memory, and loads it
+//! again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,8 +55,8 @@ const LEASE_PAUSE: Duration = Duration::from_millis(100);
 /// Called when the records of a request are in the log. Dropped if their outcome is unknown.
 pub(super) type Reply = Box<dyn FnOnce() + Send>;
 
-/// One request: changes a draft and returns the response. If the decision is dropped, its caller
-/// gets an error and retries.
+/// One request: changes a draft, and returns the `Reply` that will send the response. If the
+/// decision is dropped, its caller gets an error and retries.
 pub(super) struct Decision(pub(super) Box<dyn FnOnce(&mut Draft<'_>) -> Reply + Send>);
 
 pub(super) enum Request {
@@ -99,6 +104,8 @@ impl Actor {
             };
             let outcome = match loaded {
                 // Another process has written its coordinator record since this actor last served.
+                // Taking the partition back at once would make the two depose each other in turn.
+                // If the group has really moved the partition, this actor is stopped in the pause.
                 Ok(shard) if has_served && self.other_coordinator(&shard).is_some() => {
                     has_served = false;
                     debug!(
@@ -204,6 +211,7 @@ impl Actor {
                     );
                 }
                 Some(requests) => self.serve_requests(shard, requests).await?,
+                // The coordinator record is due again, and needs the lease like any other write.
                 None if !(self.may_decide)() => repeat_at = Instant::now() + LEASE_PAUSE,
                 None => {
                     let record = self.coordinator_record();
@@ -218,6 +226,8 @@ impl Actor {
     /// coordinator, the state topic may have been deleted and recreated, so the states that this
     /// process remembers are written first.
     async fn take_over(&mut self, shard: &mut Shard) -> Result<(), LogError> {
+        // If the last record of a key has a stale state epoch, compaction would keep only that one.
+        // So the valid value is written again.
         let mut records: Vec<ShardRecord> = shard.overtaken().into_iter().map(Into::into).collect();
         if !shard.is_taken_over() {
             self.log.confirm_topic().await?;
@@ -321,6 +331,7 @@ impl Actor {
         self.log.append(shard, notes.collect()).await
     }
 
+    /// The partition's coordinator record, if another process or an earlier run has written it.
     fn other_coordinator<'s>(&self, shard: &'s Shard) -> Option<&'s CoordinatorValue> {
         match shard.get(&StateKey::Coordinator)? {
             StateValue::Coordinator(value) if value.incarnation != self.identity.incarnation => {

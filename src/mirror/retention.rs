@@ -38,7 +38,7 @@ pub(crate) struct Trimmer {
     denied: HashSet<Arc<str>>,
 }
 
-/// The order to remove the offsets of a partition below `start`.
+/// One trim: deletes the offsets of a partition below `start`.
 struct Removal {
     tag: Tag,
     permit: WritePermit,
@@ -128,7 +128,8 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     effects.schedule(partition.key(), PartitionAction::Copy);
 }
 
-/// Removes the first offsets of partitions at the destination, up to the start of the source's log.
+/// Sends the trims that are due, in one request for each broker. `Partition::trim_target` decides
+/// what is safe to delete. `raise_start` can only lower that target, so its clearance still holds.
 pub(crate) fn trim(
     partitions: &mut Partitions,
     keys: &[PartitionKey],
@@ -179,7 +180,9 @@ async fn send_removals(
 ) -> Response {
     let connection = cluster.broker(broker, Lane::Control).await;
 
-    // The partition may have been reassigned while the connection was being opened.
+    // The partition may have been reassigned while the connection was being opened. Its new owner
+    // may even have stopped it, and brokers cannot reject a late DeleteRecords request. So the
+    // ownership is checked again, just before sending.
     let (sent, outdated): (Vec<_>, Vec<_>) = removals
         .iter()
         .partition(|removal| removal.permit.covers(&removal.partition));
@@ -195,6 +198,8 @@ async fn send_removals(
         _ => None,
     };
 
+    // The responses are in the order of `sent`. A trim without one counts as failed, and the next
+    // tick decides it again.
     let mut responses = responses.unwrap_or_default().into_iter();
     let outcomes = sent.into_iter().chain(outdated).map(|removal| {
         let outcome = responses
@@ -206,6 +211,7 @@ async fn send_removals(
 }
 
 impl Trimmer {
+    /// Handles the outcome of a trim: the new log start offset, or the broker's error, if any.
     pub(crate) fn trimmed(
         &mut self,
         partition: &mut Partition,

@@ -70,7 +70,7 @@ const UNREGISTER_LIMIT: Duration = Duration::from_secs(60);
 /// The pause before a retry of UnregisterBroker.
 const UNREGISTER_PAUSE: Duration = Duration::from_millis(500);
 
-/// A truncation of one log.
+/// A truncation of one log. The name is released.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     /// The partition.
@@ -341,6 +341,11 @@ impl Takeover {
     /// process has left. Checks the `permission` before truemirror joins the replicas of a
     /// partition, and again before it is elected leader.
     ///
+    /// This crate does not judge whether the records may go. The caller has compared the logs, and
+    /// has passed the gate for the offsets `from..end` (`sync/topics/truncate.rs`). This function
+    /// checks that each log still ends at `end`, both first and while truemirror follows it, and
+    /// that tiered storage has none of these offsets.
+    ///
     /// # Errors
     /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives
     /// them back.
@@ -579,6 +584,9 @@ impl Takeover {
         let ends = ends.one_at(leader, (partition.clone(), leader_epoch)).await;
         let [start, log_end, high_watermark] =
             ends.map_err(|error| TakeoverError::retriable(&context, &error))?;
+
+        // The caller has accounted only for the records below `end`. A longer log has records that
+        // nobody has compared or rescued.
         if log_end != *end || high_watermark != *end {
             return Err(TakeoverError::moved(partition, log_end, *end));
         }

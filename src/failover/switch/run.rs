@@ -3,6 +3,9 @@
 //! topics are writable and restored. Each step is written to the switch record before it takes
 //! effect, so that another process can resume. `domain::failover::switch` chooses the next task,
 //! and decides when the destination has caught up.
+//!
+//! Until `SwitchRun::stop`, the topics are still mirrored, so an abort only has to remove the write
+//! fence.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -123,9 +126,12 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
+    /// Continues from the recorded step until the switch is done or aborted.
     pub(super) async fn finish(&mut self) -> Result<(), Interrupted> {
         loop {
             match self.switch.step {
+                // The stop has been decided, but may not be recorded for every topic. Repeating it
+                // needs no new comparison.
                 SwitchStep::Stop => self.stop(Instant::now()).await?,
                 SwitchStep::Writable | SwitchStep::Restore => {
                     Box::pin(self.wait_until_restored()).await?
@@ -190,6 +196,9 @@ impl<'s> SwitchRun<'s> {
             self.switcher.source_name(),
             self.clock.now(),
         );
+
+        // The command may have requested a preparation. If that has already watched the source, the
+        // time without writes counts towards the wait for the producers to stop.
         if let Some(Facts { prepared, quiet }) =
             self.switcher.preparations.take(&self.switch.options)
         {
@@ -225,6 +234,9 @@ impl<'s> SwitchRun<'s> {
                 | SwitchAction::Fence
                 | SwitchAction::SyncOffsets => {}
             }
+
+            // The step is recorded before its task runs. So a process that resumes the switch knows
+            // that a write fence may exist.
             self.record_progress(progress.step(), progress.reason())
                 .await?;
 
@@ -238,6 +250,7 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
+    /// Performs one task, and returns its outcome as an event for `Progress`.
     async fn do_task(&mut self, task: &SwitchAction) -> Result<Event, Interrupted> {
         match task {
             SwitchAction::CheckPermissions => {
@@ -256,8 +269,9 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
-    /// Prepares the switch, unless a preparation is still valid. A process that has resumed the
-    /// switch gets here with the fence in place.
+    /// Prepares the switch, unless a preparation is still valid. In that case it checks only the
+    /// topics that were added since. A process that has resumed the switch gets here with the fence
+    /// in place.
     async fn ensure_prepared(&mut self) -> Result<(), Event> {
         let SwitchValue {
             topics, options, ..
@@ -283,6 +297,8 @@ impl<'s> SwitchRun<'s> {
         Ok(())
     }
 
+    /// Denies writes to the topics on the source, so that its end offsets stop moving. The fence is
+    /// recorded before its ACLs are created, so it can be removed even after a crash.
     async fn set_fence(&self) -> Event {
         match self.switcher.fence.set(&self.switch.topics).await {
             Ok(()) => Event::Fenced,
@@ -317,6 +333,7 @@ impl<'s> SwitchRun<'s> {
         self.last_warnings = Vec::from_iter(share_group_warning);
         self.last_warnings.extend(fence_warning.flatten());
 
+        // The preparation has checked the old retention, so it must be repeated.
         if retention.transpose()? == Some(true) {
             self.prepared = None;
             return Err(Event::Waiting(
@@ -335,6 +352,8 @@ impl<'s> SwitchRun<'s> {
             return Err(Event::Waiting(reason));
         }
 
+        // The full check takes time, so it runs only if the offset sync alone cannot show that the
+        // stop is safe.
         if round.may_skip || measured.has_failed_acl_sync || switcher.needs_more_than_offsets() {
             switcher.check_before_stop(topics, &measured).await?;
         }
@@ -361,6 +380,7 @@ impl<'s> SwitchRun<'s> {
             .cloned()
             .partition(|topic| hidden.contains(topic));
         if let Some(first) = dropped.first() {
+            // A topic that the operator has named must not be left out silently.
             let named = dropped
                 .iter()
                 .find(|topic| self.switch.options.names.contains(topic));
@@ -401,7 +421,7 @@ impl<'s> SwitchRun<'s> {
     }
 
     /// Returns the partitions of the switch if all of them are MIRRORING, and adds the source's new
-    /// topics to it.
+    /// topics to it. The inner error is the event to report instead.
     async fn list_partitions(&mut self) -> Result<Result<Vec<TopicPartition>, Event>, Interrupted> {
         let switcher = self.switcher;
         let step = self.switch.step;
@@ -439,6 +459,8 @@ impl<'s> SwitchRun<'s> {
         })
     }
 
+    /// True if all processes know `Release::SHORT_SWITCH`, and so can read a switch record that has
+    /// the step `Restore`.
     fn are_all_current(&self) -> bool {
         self.switcher
             .context()
@@ -549,6 +571,7 @@ impl<'s> SwitchRun<'s> {
         Ok(())
     }
 
+    /// How far the stop of the topics has come, according to the read model.
     fn writability(&self) -> Writability {
         let context = self.switcher.context();
         let model = context.states.model();
@@ -583,6 +606,8 @@ impl<'s> SwitchRun<'s> {
         Writability::of(&records, first_unstopped)
     }
 
+    /// Checks the source once for late writes. They only cause a warning, because clients may
+    /// already be writing to the destination.
     async fn warn_of_late_records(&mut self) {
         let source = self.switcher.source_name();
         let reading = late_records_warning(self.switcher.context(), &self.switch);
@@ -599,6 +624,8 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
+    /// Completes an abort. `GivingUp` is already recorded, so no process can still stop a topic for
+    /// this switch. A switch also ends here if one of its topics is started again after the stop.
     async fn give_up(&mut self) -> Result<(), Interrupted> {
         let reason = self.switch.reason.clone();
         if self.switch.options.fence {

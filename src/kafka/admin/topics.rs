@@ -156,7 +156,8 @@ pub async fn create_partitions(
 }
 
 /// Deletes the topic with this ID, so a newer topic of the same name is safe. `topic` is its name
-/// for error messages.
+/// for error messages. The caller must know that the records may go: the daemon's callers take a
+/// `Clearance`, and `drill` deletes only its own topic.
 ///
 /// # Errors
 /// See [`AdminError`]; `UNKNOWN_TOPIC_ID` if the topic is gone.

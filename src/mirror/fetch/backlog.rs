@@ -1,6 +1,12 @@
 //! Fetches the partitions that have a backlog, round-robin and on separate lanes, so that the long
 //! poll for all other partitions stays small and fast. `domain::throughput::fetch_sizes` sizes the
 //! requests.
+//!
+//! A partition joins the backlog after a long poll that has left records unfetched. It then
+//! alternates between the `waiting` queue and a request in flight, and so is never in two requests
+//! at once. It returns to the long poll when it has caught up, cannot be fetched, or its request
+//! fails. Leaving the backlog skips no record: each request starts at the partition's next offset
+//! to fetch.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -25,15 +31,18 @@ const PARTITIONS_PER_REQUEST: usize = 32;
 /// A request names all waiting partitions this often, so that their lag stays current.
 const ENDS_EVERY: Duration = Duration::from_secs(1);
 
-/// The partitions with a backlog of one fetcher, which serves one source leader and one destination
-/// leader.
+/// The partitions with a backlog of one fetcher.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     /// All partitions with a backlog. Each is either in `waiting` or in a request in flight.
     members: BTreeSet<PartitionKey>,
+    /// The partitions for the next requests, in the order in which they are served.
     waiting: VecDeque<PartitionKey>,
+    /// The connections without a request in flight.
     idle: Vec<FetchConnection>,
+    /// The number of requests in flight, each on its own connection.
     in_flight: usize,
+    /// Measurements of the network to the source, which decide the number and size of requests.
     distance: Distance,
     /// The memory that queue entries needed on top of the batch bytes, in the last response with
     /// batches. Requests shrink accordingly. Otherwise the entries of tiny batches would take the
@@ -41,7 +50,9 @@ pub(super) struct Backlog {
     overhead: Overhead,
     /// The budget for the records of all requests together, as of the last request.
     memory_bytes: usize,
+    /// When the last request was sent.
     sent_at: Option<Instant>,
+    /// When a request last named all waiting partitions.
     all_sent_at: Option<Instant>,
 }
 
@@ -102,8 +113,9 @@ impl Backlog {
         }
     }
 
-    /// Adds the partitions whose records did not all fit into a long poll. The smallest backlog is
-    /// fetched first.
+    /// Adds the partitions whose records did not all fit into a long poll. They go before the
+    /// waiting partitions, the smallest backlog first. A partition for which the source keeps
+    /// returning no batch stays in the long poll.
     pub(super) fn enter(&mut self, polled: &[Requested], partitions: &Partitions) {
         let polled = polled.iter().filter_map(|entry| partitions.get(entry.key));
         let behind = polled.filter(|partition| {
@@ -120,13 +132,15 @@ impl Backlog {
         }
     }
 
+    /// Removes the partitions of a request that has ended, so that the long poll serves them again.
     pub(super) fn leave(&mut self, requested: &[Requested]) {
         for entry in requested {
             self.members.remove(&entry.key);
         }
     }
 
-    /// The next request, if a request is due. All requests together may use `memory_bytes`.
+    /// The next request, if a request is due. All requests together may use `memory_bytes`. Also
+    /// removes the waiting partitions that no longer belong in this backlog.
     pub(super) fn next_request(
         &mut self,
         key: FetcherKey,
@@ -137,6 +151,8 @@ impl Backlog {
     ) -> Option<Request> {
         let config = cx.parts.config.fetch;
         let now = Instant::now();
+
+        // Divide the memory among the requests, and each request among its partitions.
         let record_bytes = self.overhead.records_in(memory_bytes);
         let requests = self.distance.requests(self.len(), record_bytes);
         let per_request = self
@@ -151,6 +167,8 @@ impl Backlog {
             return None;
         }
 
+        // A response has the end offsets only of the partitions that were named. If they do not all
+        // fit into the requests in flight, the lag of the others would go stale.
         let names_all = self.len() > requests.count.saturating_mul(per_request)
             && self.all_sent_at.is_none_or(|at| at + ENDS_EVERY <= now);
         let mut members = Vec::new();
@@ -162,9 +180,11 @@ impl Backlog {
                     && may_fetch(partition, cx)
             });
             match partition {
+                // It has caught up, has another fetcher, or may not fetch now.
                 None => {
                     self.members.remove(&member);
                 }
+                // The destination has yet to take its earlier batches, so it waits another round.
                 Some(partition) if partition.queue().bytes() > partition_bytes => {
                     self.waiting.push_back(member)
                 }
@@ -221,6 +241,7 @@ impl Backlog {
             !stays
         });
 
+        // Those that got nothing go first in the next request, so that none of them starves.
         for member in crowded_out.into_iter().rev() {
             self.waiting.push_front(member);
         }

@@ -2,6 +2,10 @@
 //!
 //! Each fetcher keeps long polls open for the partitions that are caught up (`sessions`), and sends
 //! separate requests for those with a backlog.
+//!
+//! `Fetchers::send` reserves memory and sends the requests that are due. When one ends,
+//! `Fetchers::ended` takes back its connection, and `Fetchers::queue` passes each partition's part
+//! of the response to `records`, which checks it and queues its batches.
 
 mod backlog;
 mod batches;
@@ -55,6 +59,7 @@ pub(super) struct Fetchers {
     by_key: BTreeMap<FetcherKey, FetcherState>,
     /// Fetchers that may have a request to send.
     due: BTreeSet<FetcherKey>,
+    /// The number of the newest Fetch lane.
     last_lane: u16,
     rate_limit: RateLimit,
     throttles: Throttles,
@@ -65,6 +70,7 @@ pub(super) struct Fetchers {
 #[derive(Debug)]
 pub(super) struct FetchedRecords {
     key: FetcherKey,
+    /// True for a long poll, and false for a request of the backlog.
     is_poll: bool,
     /// A broker sends no batches in a response that exceeds the quota.
     is_throttled: bool,
@@ -284,6 +290,7 @@ impl Fetchers {
             .map(|(key, state)| (state.backlog.sent_at(), *key))
             .collect();
         for (_, key) in &order {
+            // The backlogs for one destination broker share its memory equally.
             let rivals = order
                 .iter()
                 .filter(|(_, other)| other.destination == key.destination);
@@ -463,6 +470,8 @@ impl Fetchers {
                 .reserve_for(key.destination, bytes)
                 .for_backlog(!is_poll),
         );
+
+        // A partition that was not requested, or that this process no longer has, is skipped.
         let mut by_key = requested.clone();
         by_key.sort_unstable_by_key(|entry| entry.key);
         let mut has_advanced = false;
@@ -492,6 +501,8 @@ impl Fetchers {
             }
         }
 
+        // A partition that stays in the backlog may just have been crowded out of the response, and
+        // a throttled response is always empty. Neither says anything about progress.
         let polled = if is_poll {
             requested
         } else {
@@ -506,6 +517,7 @@ impl Fetchers {
             backlog.enter(&polled, partitions);
         }
 
+        // Fetching again right after an early, empty response would be a busy loop.
         if has_advanced || took >= CROWDED_WAIT.min(cx.parts.config.fetch.max_wait) / 2 {
             self.due.insert(key);
         } else {

@@ -1,7 +1,12 @@
 //! Connects a partition to its [lifecycle](truemirror_domain::partition::Lifecycle), the pure state
 //! machine that moves it between MIRRORING, PAUSED, STOPPED, FAILED and the states in between. This
-//! file feeds it events and executes its effects: state writes, fencing, logging and scheduling.
-//! `machine` is the partition's other state machine, which orders its appends.
+//! file feeds it events and executes its effects: state writes, epoch barriers, logging and
+//! scheduling. `machine` is the partition's other state machine, which orders its appends.
+//!
+//! In a stop, the lifecycle first has the last records copied, or gives up on them if it cannot get
+//! them. This file then notes where the copy ends (`end_copy`), writes an epoch barrier if one is
+//! needed, and records STOPPED with the end offset. `stop_account` counts what is left on the
+//! source.
 
 use tokio::time::Instant;
 use tracing::{debug, error, info};
@@ -24,6 +29,7 @@ use crate::context::Context;
 use crate::effects::{Effects, PartitionAction, Timer};
 
 impl Partition {
+    /// Passes an event to the lifecycle, with the current facts, and executes the effects.
     pub(crate) fn on(&mut self, event: Event<Instant>, cx: &Context, effects: &mut Effects) {
         if let Some(ends) = self.logs.source_ends {
             self.late_requests.source_ends_at(ends.high_watermark);
@@ -128,8 +134,8 @@ impl Partition {
         self.metrics.offsets_filled.inc_by(counted.filled);
         if let Some(prefix) = self.state().prefix() {
             self.metrics.offsets_filled.inc_by(counted.records);
-            // The offsets before the source's log start offset are now filled. DeleteRecords can
-            // remove these fillers only once the high watermark has passed them.
+            // The lead-in is now filled. A trim can remove its fillers only once the high watermark
+            // has passed them.
             if self.machine.acknowledged_end() >= prefix.end_offset {
                 effects.schedule_all(
                     self.key(),
@@ -199,6 +205,8 @@ impl Partition {
         }
     }
 
+    /// True if the recorded failure no longer applies: the destination topic has been recreated, or
+    /// the partition has only waited for a repair that is no longer pending.
     fn is_failure_outdated(&self, cx: &Context) -> bool {
         let recorded = self.recorded.value();
         if recorded.state != PartitionState::Failed {
@@ -210,6 +218,8 @@ impl Partition {
         begins_anew(recorded, self.destination_topic_id, recorded_topic_id)
     }
 
+    /// Executes one effect. Dropping the queue or the append machine loses no record: nothing in
+    /// the queue counts as mirrored, and a resume asks the destination where to continue.
     fn carry_out(&mut self, effect: Effect<Instant>, cx: &Context, effects: &mut Effects) {
         let key = self.key();
         match effect {
@@ -241,6 +251,7 @@ impl Partition {
                 Some(account) => account.leave_behind(shortfall),
                 None => self.begin_stop_account().leave_behind(shortfall),
             },
+            // The end offsets of a recreated topic say nothing about the mirrored one.
             Effect::CountMissing if !self.has_same_topics(cx) => {}
             Effect::CountMissing | Effect::ReadSourceEnds => {
                 effects.schedule(key, PartitionAction::ReadSourceEnds)
@@ -268,6 +279,7 @@ impl Partition {
         }
     }
 
+    /// Starts over with a new append machine, which first reads where the destination's log ends.
     fn restart(&mut self, cx: &Context, effects: &mut Effects) {
         let generation = self.recorded.value().producer_generation;
         self.renew(append_config(&self.name, generation, cx));
@@ -281,9 +293,10 @@ impl Partition {
         }
     }
 
-    /// Fences the partition at the end of a stop, with a control record after which brokers reject
-    /// late requests. Some clients show a control record as a message, so it is written only if an
-    /// earlier request can still arrive, or if fillers need it.
+    /// Makes sure at the end of a stop that no request of truemirror lands among the records of
+    /// clients. Some clients show an epoch barrier as a message, so it is written only if an
+    /// earlier request can still arrive, or if fillers need it. Otherwise it is enough to check
+    /// that the log ends at the cursor and is replicated.
     fn fence(&mut self, cx: &Context, effects: &mut Effects) {
         let log = LogAtStop {
             now: Instant::now(),
@@ -293,7 +306,7 @@ impl Partition {
         };
 
         // The log cleaner skips the active segment, and only an append rolls it. So fillers that
-        // the cleaner must remove need the control record too.
+        // the cleaner must remove need the barrier too.
         let has_fillers = self.recorded.value().fill_stage.needs_cleaner();
         let can_land = self.late_requests.can_land(&log);
         let cause = if has_fillers {
@@ -316,6 +329,7 @@ impl Partition {
         self.drive(effects, AppendMachine::fence);
     }
 
+    /// Queues a write of the partition's state, together with its history.
     pub(super) fn write(&mut self, mut write: PartitionWrite, cx: &Context, effects: &mut Effects) {
         // Check once more whether the destination has every offset of the source. This write may
         // take the partition out of MIRRORING, and those checks end then.
@@ -342,8 +356,8 @@ impl Partition {
     /// Called when a stop has ended mirroring at `end`. Passes that offset to `stop_account`, which
     /// counts the records that are left behind on the source.
     fn end_copy(&mut self, end: i64, cx: &Context) {
-        // The destination's log may extend past the mirrored records, for example with the control
-        // records of an earlier stop. Such offsets do not count.
+        // The destination's log may extend past the mirrored records, for example with the epoch
+        // barriers of an earlier stop. Such offsets do not count.
         let differs_from = self.lifecycle.differs_from();
         let earlier_ends = [self.source_ends_at, differs_from].into_iter().flatten();
         let end = earlier_ends.fold(self.tail.limit(end), i64::min);
@@ -368,6 +382,7 @@ impl Partition {
         }
     }
 
+    /// Logs a change of state. A completed stop also gets its final count, and any due trim.
     pub(super) fn report(&mut self, report: Report<Instant>, cx: &Context, effects: &mut Effects) {
         if let Report::Stopped { end, .. } = report {
             self.end_copy(end, cx);

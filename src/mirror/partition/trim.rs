@@ -1,6 +1,13 @@
 //! Computes up to which offset a copy may be trimmed now, so that its log start offset follows the
 //! source's. The trim is delayed until consumer offset sync has caught up;
 //! `domain::partition::SourceStarts` explains why. `retention` sends the DeleteRecords requests.
+//!
+//! A trim is safe for three reasons. Its target covers only offsets that the source no longer has,
+//! or fillers (`trim_target`). The mirror has written or compared everything below the target, so
+//! no record of another writer is among them (`clearance_for`). And this process still owns the
+//! partition, whose topics have not been recreated (`may_trim`). Records that the source lost while
+//! it was the standby are kept, because `start_for` in `history` does not let such a log start
+//! offset become a target.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +52,7 @@ impl Partition {
     pub(crate) fn trim_target(&mut self, cx: &Context) -> Option<(i64, Clearance)> {
         let recorded = self.recorded.value().state;
         let target = match self.state() {
+            // The copy follows the source's log start offset, up to its own high watermark.
             State::Copying { .. } => {
                 let wanted = self.state().wanted_start(&self.logs, recorded)?;
                 if self.is_switching(cx) {
@@ -53,6 +61,8 @@ impl Partition {
                     wanted.min(self.delayed_start(cx)?)
                 }
             }
+            // In other states, a trim removes the fillers of a lead-in or a gap, or makes up for a
+            // delayed trim before a switch stops the partition.
             state => state
                 .wanted_start(&self.logs, recorded)
                 .or_else(|| self.start_after_gap())
@@ -64,10 +74,11 @@ impl Partition {
         (is_ahead && self.may_trim(cx)).then_some((target, clearance))
     }
 
+    /// Asks the gate whether everything below `new_start` may be deleted.
     fn clearance_for(&self, new_start: i64) -> Option<Clearance> {
-        // Only records that are known to come from the mirror may be deleted. If mirroring was
-        // stopped while it was filling offsets whose records had expired on the source, the logs
-        // are not compared. The mirror then recognizes its own batches by their producer id.
+        // Only records that are known to come from the mirror may be deleted. If the partition was
+        // stopped while it was filling a gap, the logs are not compared. The mirror then recognizes
+        // its own batches by their producer id.
         let own_batches_end = self.start_after_gap().unwrap_or(0);
         let checked_end = self.machine.acknowledged_end().max(own_batches_end);
         Destruction::Trim {
@@ -128,6 +139,7 @@ impl Partition {
     /// Returns the source's log start offset, if a planned switch began to stop mirroring the
     /// partition before the trim reached that offset.
     fn start_at_switch(&self, cx: &Context) -> Option<i64> {
+        // The last steps of a stop no longer follow the source's log.
         if self.state().stop()?.is_last() {
             return None;
         }
