@@ -37,7 +37,7 @@ const COORDINATOR_RECORD_INTERVAL: Duration = Duration::from_secs(4 * 60 * 60);
 const DECISIONS_PER_DRAFT: usize = 256;
 
 /// Pauses between failed loads.
-const RETRIES: Backoff = Backoff {
+const RELOAD_BACKOFF: Backoff = Backoff {
     first: Duration::from_millis(100),
     cap: Duration::from_secs(5),
 };
@@ -114,7 +114,7 @@ impl Actor {
                     );
                     tokio::select! {
                         () = stop.cancelled() => return,
-                        () = refuse(&mut self.requests, DEPOSED_PAUSE) => continue,
+                        () = drop_requests_for(&mut self.requests, DEPOSED_PAUSE) => continue,
                     }
                 }
                 Ok(mut shard) => {
@@ -145,7 +145,7 @@ impl Actor {
 
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = sleep(RETRIES.pause(failures, random())) => {}
+                () = sleep(RELOAD_BACKOFF.pause(failures, random())) => {}
             }
         }
     }
@@ -170,7 +170,7 @@ impl Actor {
         while !(self.may_decide)() {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                () = refuse(&mut self.requests, LEASE_PAUSE) => {}
+                () = drop_requests_for(&mut self.requests, LEASE_PAUSE) => {}
             }
         }
 
@@ -373,7 +373,7 @@ async fn load(
 }
 
 /// Drops all incoming requests until `pause` has elapsed.
-async fn refuse(requests: &mut mpsc::Receiver<Request>, pause: Duration) {
+async fn drop_requests_for(requests: &mut mpsc::Receiver<Request>, pause: Duration) {
     let until = Instant::now() + pause;
     loop {
         tokio::select! {

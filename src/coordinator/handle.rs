@@ -67,7 +67,7 @@ pub(super) struct ShardHandle {
     /// [How often](truemirror_kafka::membership::Membership::gaps) this process may have missed a
     /// generation of the group, as counted when the actor started. If the count has risen since,
     /// another process may have coordinated the partition in between.
-    pub(super) gaps: u64,
+    pub(super) missed_generations: u64,
 }
 
 /// Reads and changes states of mirrors. Cheap to clone. After [`Unavailable`], the caller retries.

@@ -52,7 +52,13 @@ impl InMemory {
         mut next_fate: impl FnMut() -> RequestScript + Send + 'static,
     ) -> Handle {
         let (requests, mut queue) = mpsc::channel(64);
-        let shards = BTreeMap::from([(0, ShardHandle { requests, gaps: 0 })]);
+        let shards = BTreeMap::from([(
+            0,
+            ShardHandle {
+                requests,
+                missed_generations: 0,
+            },
+        )]);
         let handle = Handle {
             shards: watch::Sender::new(Arc::new(shards)).subscribe(),
             loaded: watch::Sender::new(BTreeSet::from([0])).subscribe(),

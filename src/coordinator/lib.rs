@@ -37,7 +37,6 @@
 
 mod actor;
 mod approval;
-mod claims;
 mod commands;
 mod compaction;
 mod configs;
@@ -58,6 +57,7 @@ mod offset_records;
 mod pair_records;
 mod pairing;
 mod partitions;
+mod references;
 mod selector;
 mod sharing;
 mod stops;
@@ -412,8 +412,8 @@ impl Coordinators {
     }
 
     /// Starts actors for new state partitions and stops actors of revoked partitions. Restarts all
-    /// actors if this process may have missed a generation of the group (`gaps` has risen), because
-    /// another process may have coordinated their partitions in between.
+    /// actors if this process may have missed a generation of the group (`Membership::gaps` has
+    /// risen), because another process may have coordinated their partitions in between.
     fn reconcile_actors(
         &self,
         id: TopicId,
@@ -423,10 +423,14 @@ impl Coordinators {
         stop: &CancellationToken,
     ) {
         let own = &current.state;
-        let gaps = current.gaps;
+        let missed_generations = current.gaps;
         let mut shards = BTreeMap::clone(&self.shards.borrow());
         shards.retain(|index, _| own.contains(index));
-        let stays = |index| shards.get(index).is_some_and(|shard| shard.gaps == gaps);
+        let stays = |index| {
+            shards
+                .get(index)
+                .is_some_and(|shard| shard.missed_generations == missed_generations)
+        };
         for (index, stop) in running.iter().filter(|(index, _)| !stays(index)) {
             stop.cancel();
             self.loaded.send_if_modified(|loaded| loaded.remove(index));
@@ -439,10 +443,16 @@ impl Coordinators {
             }
             let stop_actor = stop.child_token();
             let (requests, queue) = mpsc::channel(QUEUE_CAPACITY);
-            shards.insert(*index, ShardHandle { requests, gaps });
+            shards.insert(
+                *index,
+                ShardHandle {
+                    requests,
+                    missed_generations,
+                },
+            );
             running.insert(*index, stop_actor.clone());
             let index = *index;
-            let actor = self.actor(id, index, queue, gaps);
+            let actor = self.actor(id, index, queue, missed_generations);
             let loaded = self.loaded.clone();
             actors.spawn(async move {
                 let work = actor.run(stop_actor.clone());
@@ -459,7 +469,7 @@ impl Coordinators {
         id: TopicId,
         index: i32,
         requests: mpsc::Receiver<Request>,
-        gaps: u64,
+        missed_generations: u64,
     ) -> Actor {
         let parts = &self.parts;
         let partition = TopicPartition::of(&parts.topic.name, index);
@@ -487,7 +497,7 @@ impl Coordinators {
             // before the lease is renewed. So a renewed lease is never seen together with the old
             // count.
             may_decide: Box::new(move || {
-                group.lease().may_decide() && group.membership().borrow().gaps == gaps
+                group.lease().may_decide() && group.membership().borrow().gaps == missed_generations
             }),
             report_loaded: Box::new(move |is_loaded| {
                 loaded.send_if_modified(|indexes| {
@@ -630,10 +640,10 @@ mod tests {
         let mut running = BTreeMap::new();
         let mut actors = JoinSet::new();
         let stop = CancellationToken::new();
-        let mut reconcile = |gaps| {
+        let mut reconcile = |missed_generations| {
             let now = Membership {
                 state: [0].into(),
-                gaps,
+                gaps: missed_generations,
                 ..Membership::default()
             };
             coordinators.reconcile_actors(

@@ -122,11 +122,11 @@ impl Lister {
     }
 
     /// Returns which mirrors use, or have used, this topic name on the destination.
-    pub(crate) fn claims(&self, topic: &Arc<str>) -> TopicUsage {
+    pub(crate) fn usage(&self, topic: &Arc<str>) -> TopicUsage {
         let model = self.context.states.model();
         TopicUsage {
             on_divergence: Some(self.on_divergence),
-            ..model.topic_claims(&self.context.mirror, topic)
+            ..model.topic_usage(&self.context.mirror, topic)
         }
     }
 
@@ -155,8 +155,8 @@ impl Lister {
             {
                 continue;
             }
-            let claims = self.claims(name);
-            if claims.own.is_some() || (claims.standing() == Standing::New && would_begin(name)) {
+            let usage = self.usage(name);
+            if usage.own.is_some() || (usage.standing() == Standing::New && would_begin(name)) {
                 let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
                 partition_counts.insert(Arc::clone(name), count);
             }

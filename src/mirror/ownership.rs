@@ -20,7 +20,7 @@ pub(crate) struct Ownership {
     group: GroupHandle,
     /// The value of [`Membership::gaps`] during this period. Any other value means that it has
     /// ended.
-    gaps: u64,
+    missed_generations: u64,
     /// The time of the last contact with the group before the process was last suspended.
     frozen_after: Option<Duration>,
 }
@@ -72,10 +72,10 @@ impl Members {
 
 impl Ownership {
     pub(crate) fn new(group: GroupHandle) -> Self {
-        let gaps = group.membership().borrow().gaps;
+        let missed_generations = group.membership().borrow().gaps;
         Self {
             group,
-            gaps,
+            missed_generations,
             frozen_after: None,
         }
     }
@@ -96,7 +96,7 @@ impl Ownership {
             && contact
                 .is_some_and(|at| boot_time().saturating_sub(at) < lease.limit() + LEASE_GRACE);
 
-        let is_unbroken = self.group.membership().borrow().gaps == self.gaps;
+        let is_unbroken = self.group.membership().borrow().gaps == self.missed_generations;
         if is_unbroken && has_lease {
             AppendPermission::All
         } else if is_unbroken && is_in_grace {
@@ -109,13 +109,14 @@ impl Ownership {
     /// True while this process has the lease, and has owned the partition without a break.
     pub(crate) fn owns(&self, partition: &TopicPartition) -> bool {
         // Read the lease before the membership, for the same reason as in `append_permission`.
-        self.group.may_decide(partition) && self.group.membership().borrow().gaps == self.gaps
+        self.group.may_decide(partition)
+            && self.group.membership().borrow().gaps == self.missed_generations
     }
 
     /// Takes a new membership. True if a generation may have been missed: then the caller must
     /// forget what it knows of its partitions.
     pub(crate) fn renew(&mut self, membership: &Membership) -> bool {
-        std::mem::replace(&mut self.gaps, membership.gaps) != membership.gaps
+        std::mem::replace(&mut self.missed_generations, membership.gaps) != membership.gaps
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct Trimmer {
 }
 
 /// One trim: deletes the offsets of a partition below `start`.
-struct Removal {
+struct TrimRequest {
     tag: Tag,
     permit: WritePermit,
     partition: TopicPartition,
@@ -61,7 +61,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     let limit = cx.parts.config.fill.prefix_limit;
     // With the `takeover` method, truemirror skips the lead-in. That costs the same for any size,
     // so `prefix_limit` does not apply.
-    let jumps = cx.parts.config.fill.method == Method::Takeover;
+    let skips_by_takeover = cx.parts.config.fill.method == Method::Takeover;
     let is_gap = partition.fill_stage() == FillStage::Prefix;
 
     let state = partition.state();
@@ -83,7 +83,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
         Beginning::Prefix {
             offsets,
             end_offset: start,
-        } if !is_gap && !jumps && offsets > limit => {
+        } if !is_gap && !skips_by_takeover && offsets > limit => {
             let reason = Reason::new(
                 Code::PrefixLimit,
                 format!(
@@ -116,12 +116,12 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
             if is_gap && !is_new {
                 partition.widen_gap(cursor, end_offset, cx, effects);
             }
-            let prefix = Prefix {
+            let lead_in = Prefix {
                 first_offset: cursor,
                 begun_at: Instant::now(),
                 end_offset,
             };
-            partition.on(Event::LeadIn(Some(prefix)), cx, effects);
+            partition.on(Event::LeadIn(Some(lead_in)), cx, effects);
         }
     }
 
@@ -136,14 +136,14 @@ pub(crate) fn trim(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let mut removals: BTreeMap<BrokerId, Vec<Removal>> = BTreeMap::new();
+    let mut trims: BTreeMap<BrokerId, Vec<TrimRequest>> = BTreeMap::new();
     partitions.each(keys, |partition| {
         if let Some(broker) = partition.destination().broker()
             && let Some((target, clearance)) = partition.trim_target(cx)
             && let Some(start) = partition.raise_start(target)
         {
             partition.on(Event::Trim(Trim::InFlight), cx, effects);
-            removals.entry(broker).or_default().push(Removal {
+            trims.entry(broker).or_default().push(TrimRequest {
                 tag: partition.tag(),
                 permit: partition.permit(cx),
                 partition: partition.name().clone(),
@@ -153,9 +153,9 @@ pub(crate) fn trim(
         }
     });
 
-    for (broker, removals) in removals {
+    for (broker, trims) in trims {
         let TimedCluster { cluster, timeout } = cx.destination();
-        effects.send(send_removals(cluster, broker, removals, timeout));
+        effects.send(send_trims(cluster, broker, trims, timeout));
     }
 }
 
@@ -172,10 +172,10 @@ pub(crate) fn trim_for_switch(partitions: &mut Partitions, cx: &Context, effects
     trim(partitions, &keys, cx, effects);
 }
 
-async fn send_removals(
+async fn send_trims(
     cluster: Cluster,
     broker: BrokerId,
-    removals: Vec<Removal>,
+    trims: Vec<TrimRequest>,
     timeout: Duration,
 ) -> Response {
     let connection = cluster.broker(broker, Lane::Control).await;
@@ -183,12 +183,12 @@ async fn send_removals(
     // The partition may have been reassigned while the connection was being opened. Its new owner
     // may even have stopped it, and brokers cannot reject a late DeleteRecords request. So the
     // ownership is checked again, just before sending.
-    let (sent, outdated): (Vec<_>, Vec<_>) = removals
+    let (sent, outdated): (Vec<_>, Vec<_>) = trims
         .iter()
-        .partition(|removal| removal.permit.covers(&removal.partition));
+        .partition(|trim| trim.permit.covers(&trim.partition));
     let starts: Vec<_> = sent
         .iter()
-        .map(|removal| (removal.partition.clone(), removal.start, removal.clearance))
+        .map(|trim| (trim.partition.clone(), trim.start, trim.clearance))
         .collect();
 
     let responses = match connection {
@@ -201,11 +201,11 @@ async fn send_removals(
     // The responses are in the order of `sent`. A trim without one counts as failed, and the next
     // tick decides it again.
     let mut responses = responses.unwrap_or_default().into_iter();
-    let outcomes = sent.into_iter().chain(outdated).map(|removal| {
+    let outcomes = sent.into_iter().chain(outdated).map(|trim| {
         let outcome = responses
             .next()
             .map_or(Err(None), |(_, outcome)| outcome.map_err(Some));
-        (removal.tag, PartitionResponse::Trimmed(outcome))
+        (trim.tag, PartitionResponse::Trimmed(outcome))
     });
     Response::Partitions(outcomes.collect())
 }
@@ -222,8 +222,8 @@ impl Trimmer {
         let topic = &partition.name().topic;
         let event = match outcome {
             Ok(start) => {
-                let prefix = partition.state().prefix();
-                if prefix.is_some_and(|prefix| start >= prefix.end_offset) {
+                let lead_in = partition.state().prefix();
+                if lead_in.is_some_and(|lead_in| start >= lead_in.end_offset) {
                     self.denied.remove(topic);
                 }
                 partition.logs_mut().destination_start = Some(start);

@@ -34,7 +34,7 @@ pub(super) async fn needs_control_records(
     for log in to_copy {
         let range = log.from..log.source.high_watermark;
         let reader = subject.reader(Side::Source, log.partition, range.clone());
-        if log.begins_with_gap() || has_hole(reader, range).await.map_err(Unknown::of)? {
+        if log.begins_before_source() || has_hole(reader, range).await.map_err(Unknown::of)? {
             return Ok(true);
         }
     }

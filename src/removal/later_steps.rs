@@ -19,7 +19,7 @@ use truemirror_rescue::RescueTopic;
 use super::blocker::{RepairBlocker, Resource, is_denied};
 use super::control_records::{may_write_control_records, needs_control_records};
 use super::creation::{creation_blocker, overrides_blocker};
-use super::needs::{Extent, destination_operations, logs_to_copy, long_prefix_blocker};
+use super::needs::{Extent, destination_operations, logs_to_copy, long_lead_in_blocker};
 use super::subject::Subject;
 use super::unknown::Unknown;
 
@@ -52,7 +52,7 @@ impl Subject<'_> {
         };
         match extent {
             Extent::Topic => {
-                obstacles.extend(long_prefix_blocker(&to_copy, self.settings.prefix_limit));
+                obstacles.extend(long_lead_in_blocker(&to_copy, self.settings.prefix_limit));
                 obstacles.extend(creation_blocker(self, &configs).await?);
             }
             Extent::Ends(_) => obstacles.extend(self.config_blocker(&configs).await?),

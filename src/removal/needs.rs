@@ -32,7 +32,7 @@ pub(super) struct LogToCopy {
 impl LogToCopy {
     /// True if the source has already deleted the first offsets that the destination needs, so that
     /// they have to be covered by fillers.
-    pub(super) fn begins_with_gap(&self) -> bool {
+    pub(super) fn begins_before_source(&self) -> bool {
         self.from < self.source.log_start
     }
 }
@@ -78,7 +78,7 @@ pub(super) fn destination_operations(
 
     // The fillers before the source's log start offset are removed with DeleteRecords, which needs
     // Delete just as deleting the topic does.
-    if matches!(extent, Extent::Topic) || to_copy.iter().any(LogToCopy::begins_with_gap) {
+    if matches!(extent, Extent::Topic) || to_copy.iter().any(LogToCopy::begins_before_source) {
         operations.push(DELETE);
     }
     operations
@@ -86,7 +86,7 @@ pub(super) fn destination_operations(
 
 /// A new topic starts at offset 0, so all offsets before the source's log start offset need
 /// fillers. Returns a blocker if there are more than `limit`.
-pub(super) fn long_prefix_blocker(to_copy: &[LogToCopy], limit: i64) -> Option<RepairBlocker> {
+pub(super) fn long_lead_in_blocker(to_copy: &[LogToCopy], limit: i64) -> Option<RepairBlocker> {
     let log = to_copy.iter().find(|log| log.source.log_start > limit)?;
     Some(RepairBlocker::Fatal(format!(
         "source partition {} starts at offset {}, but mirror.fill.prefix_limit allows {limit} \
@@ -161,10 +161,10 @@ mod tests {
     #[test]
     fn deletion_is_blocked_if_the_source_log_start_exceeds_the_prefix_limit() {
         let to_copy = logs_to_copy(Extent::Topic, &source_ends());
-        assert_eq!(long_prefix_blocker(&to_copy, 50), None);
+        assert_eq!(long_lead_in_blocker(&to_copy, 50), None);
 
-        let Some(RepairBlocker::Fatal(message)) = long_prefix_blocker(&to_copy, 49) else {
-            panic!("the prefix is longer than the limit");
+        let Some(RepairBlocker::Fatal(message)) = long_lead_in_blocker(&to_copy, 49) else {
+            panic!("the lead-in is longer than the limit");
         };
         assert!(message.starts_with("source partition 1 starts at offset 50"));
     }

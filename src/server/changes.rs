@@ -90,7 +90,7 @@ impl MirrorService {
     /// True if another mirror, possibly a deleted one, has stopped mirroring the topic and made it
     /// writable, and this mirror has not started mirroring it.
     pub(super) fn is_stopped_by_other_mirror(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
-        let standing = self.states.model().topic_claims(mirror, topic).standing();
+        let standing = self.states.model().topic_usage(mirror, topic).standing();
         matches!(standing, Standing::Refused(TopicBlocker::StoppedBy(_)))
     }
 }

@@ -271,7 +271,7 @@ impl MirrorService {
             return Err(CallError::new(ErrorCode::INVALID_REQUEST, message));
         }
 
-        match self.states.model().topic_claims(mirror, topic).standing() {
+        match self.states.model().topic_usage(mirror, topic).standing() {
             Standing::Refused(TopicBlocker::CopiedBy(other) | TopicBlocker::Loop(other))
             | Standing::HandedOver(other) => Err(Refusal::OtherMirror(other).into()),
             // Clients may be using a topic that another mirror has stopped, but with `start` the

@@ -299,7 +299,7 @@ impl MirrorService {
             topics.remove(&error.topic);
         }
 
-        topics.retain(|topic| model.topic_claims(mirror, topic).standing() == Standing::New);
+        topics.retain(|topic| model.topic_usage(mirror, topic).standing() == Standing::New);
         topics
     }
 

@@ -535,10 +535,10 @@ impl Takeover {
             .chain(rest.chunks(TRUNCATED_AT_ONCE))
             .collect();
 
-        for (number, together) in (1..).zip(&groups) {
+        for (number, group) in (1..).zip(&groups) {
             let is_last = number == groups.len();
-            let mut taken = Vec::with_capacity(together.len());
-            for cut in *together {
+            let mut taken = Vec::with_capacity(group.len());
+            for cut in *group {
                 let tiering = tierings.get(&cut.partition.topic).copied();
                 taken.push(
                     self.check_truncation(cut, tiering.unwrap_or(Tiering::Off))

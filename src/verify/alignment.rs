@@ -370,7 +370,7 @@ impl Request {
         // all of them are written but not deleted yet, it ends exactly at that offset, so `<=` is
         // needed.
         if start < end && end <= ends.source_log_start_offset {
-            equal_logs.has_no_visible_record = self.is_prefix(start).await?;
+            equal_logs.has_no_visible_record = self.begins_with_lead_in(start).await?;
         }
 
         let mut is_proved = false;
@@ -543,7 +543,7 @@ impl Request {
 
     /// True if the destination's log begins with an empty placeholder record, as truemirror writes
     /// them to advance a new log to the source's log start offset.
-    async fn is_prefix(&self, log_start_offset: i64) -> Result<bool, AlignError> {
+    async fn begins_with_lead_in(&self, log_start_offset: i64) -> Result<bool, AlignError> {
         let mut reader = self.copy_from(log_start_offset);
         let batch = reader.next().await?;
         let mut records = batch.into_iter().flat_map(|batch| batch.records);

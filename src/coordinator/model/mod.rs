@@ -6,7 +6,7 @@
 
 mod deletion;
 mod notes;
-mod topic_claims;
+mod topic_usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};

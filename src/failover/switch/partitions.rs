@@ -196,7 +196,7 @@ impl Switcher {
         // A topic that belongs to another mirror is not part of this switch. The readiness check
         // reports it.
         let belongs_to_others =
-            |name| matches!(self.lister.claims(name).standing(), Standing::Refused(_));
+            |name| matches!(self.lister.usage(name).standing(), Standing::Refused(_));
 
         let prepared = Arc::clone(&self.context().topics.borrow());
         for (name, entry) in &prepared.topics {

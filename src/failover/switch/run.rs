@@ -52,13 +52,13 @@ const COMPARISON_LIFETIME: Duration = Duration::from_secs(5);
 const LISTING_LIFETIME: Duration = Duration::from_secs(2);
 
 /// How often a switch that waits for its topics records the time that has passed.
-const TIME_PAUSE: Duration = Duration::from_secs(30);
+const ELAPSED_TIME_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The timeout for removing the write fence. After that, the write fence job keeps trying.
 const LIFT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for the final check of the source. It is short because the operator is waiting.
-const LAST_READING_TIMEOUT: Duration = Duration::from_secs(2);
+const LATE_WRITES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time since the start of a switch: the elapsed time in the switch record when this process
 /// took it up, plus the time that has passed since.
@@ -91,7 +91,7 @@ pub(super) enum Interrupted {
     /// A step was not written, because the switch record has changed in the meantime, or the
     /// comparison of end offsets that the step relies on is too old.
     #[error("the state has changed in the meantime")]
-    Overtaken,
+    Outdated,
 }
 
 /// One attempt by this process to complete a switch.
@@ -136,7 +136,7 @@ impl<'s> SwitchRun<'s> {
                 SwitchStep::Writable | SwitchStep::Restore => {
                     Box::pin(self.wait_until_restored()).await?
                 }
-                SwitchStep::GivingUp => Box::pin(self.give_up()).await?,
+                SwitchStep::GivingUp => Box::pin(self.abort()).await?,
                 SwitchStep::Done | SwitchStep::GivenUp => return Ok(()),
                 _ => Box::pin(self.run_until_decided()).await?,
             }
@@ -147,7 +147,7 @@ impl<'s> SwitchRun<'s> {
         self.clock.now().saturating_sub(self.switch.time())
     }
 
-    /// Writes the switch record with this step and reason. Fails with `Overtaken` if the stored
+    /// Writes the switch record with this step and reason. Fails with `Outdated` if the stored
     /// step is no longer the one that this process knows.
     async fn record(&mut self, step: SwitchStep, reason: Option<&str>) -> Result<(), Interrupted> {
         let recorded_step = self.switch.step;
@@ -161,7 +161,7 @@ impl<'s> SwitchRun<'s> {
             .advance_switch(&context.mirror, recorded_step, self.switch.clone())
             .await?;
         if !is_written {
-            return Err(Interrupted::Overtaken);
+            return Err(Interrupted::Outdated);
         }
         Ok(())
     }
@@ -180,7 +180,7 @@ impl<'s> SwitchRun<'s> {
         let pause = if is_new_reason {
             REASON_PAUSE
         } else {
-            TIME_PAUSE
+            ELAPSED_TIME_INTERVAL
         };
         if self.time_since_last_record() >= pause {
             self.record(step, reason).await?;
@@ -258,7 +258,7 @@ impl<'s> SwitchRun<'s> {
             }
             SwitchAction::Fence => Ok(self.set_fence().await),
             SwitchAction::SyncOffsets => Ok(self
-                .copy_last_changes()
+                .sync_offsets_and_acls()
                 .await
                 .err()
                 .unwrap_or(Event::OffsetsSynced)),
@@ -308,7 +308,7 @@ impl<'s> SwitchRun<'s> {
 
     /// Syncs the final consumer offsets and the ACLs. Clients are waiting, so this reads the groups
     /// a second time only if the first read leaves a doubt.
-    async fn copy_last_changes(&mut self) -> Result<(), Event> {
+    async fn sync_offsets_and_acls(&mut self) -> Result<(), Event> {
         self.ensure_prepared().await?;
 
         let switcher = self.switcher;
@@ -435,7 +435,7 @@ impl<'s> SwitchRun<'s> {
 
         if !partitions.added_topics.is_empty() {
             let mut topics = [partitions.added_topics, self.switch.topics.clone()].concat();
-            if !fit_into_record(&topics) && !self.are_all_current() {
+            if !fit_into_record(&topics) && !self.all_run_short_switch() {
                 return Ok(Err(Event::Blocker(
                     SwitchRefusal::TooManyTopics.to_string(),
                 )));
@@ -461,7 +461,7 @@ impl<'s> SwitchRun<'s> {
 
     /// True if all processes know `Release::SHORT_SWITCH`, and so can read a switch record that has
     /// the step `Restore`.
-    fn are_all_current(&self) -> bool {
+    fn all_run_short_switch(&self) -> bool {
         self.switcher
             .context()
             .states
@@ -509,7 +509,7 @@ impl<'s> SwitchRun<'s> {
             .stop_switch(mirror, switch, options, command, deadline)
             .await?;
         if !is_stopped {
-            return Err(Interrupted::Overtaken);
+            return Err(Interrupted::Outdated);
         }
 
         let topics = self.switch.topics.len();
@@ -526,7 +526,7 @@ impl<'s> SwitchRun<'s> {
         loop {
             match self.writability() {
                 Writability::Restored => break,
-                Writability::Writable(reason) if self.are_all_current() => {
+                Writability::Writable(reason) if self.all_run_short_switch() => {
                     self.record_progress(SwitchStep::Restore, Some(&reason))
                         .await?;
                 }
@@ -546,7 +546,7 @@ impl<'s> SwitchRun<'s> {
         }
 
         // The command tells the operator to start the clients when it sees this step.
-        if self.are_all_current() {
+        if self.all_run_short_switch() {
             self.record_progress(SwitchStep::Restore, None).await?;
         }
 
@@ -610,8 +610,8 @@ impl<'s> SwitchRun<'s> {
     /// already be writing to the destination.
     async fn warn_of_late_records(&mut self) {
         let source = self.switcher.source_name();
-        let reading = late_records_warning(self.switcher.context(), &self.switch);
-        let outcome = timeout(LAST_READING_TIMEOUT, reading).await;
+        let check = late_records_warning(self.switcher.context(), &self.switch);
+        let outcome = timeout(LATE_WRITES_TIMEOUT, check).await;
         let outcome = outcome.unwrap_or_else(|_| Err(format!("{source} is unreachable")));
 
         match outcome {
@@ -626,7 +626,7 @@ impl<'s> SwitchRun<'s> {
 
     /// Completes an abort. `GivingUp` is already recorded, so no process can still stop a topic for
     /// this switch. A switch also ends here if one of its topics is started again after the stop.
-    async fn give_up(&mut self) -> Result<(), Interrupted> {
+    async fn abort(&mut self) -> Result<(), Interrupted> {
         let reason = self.switch.reason.clone();
         if self.switch.options.fence {
             self.lift_fence().await;

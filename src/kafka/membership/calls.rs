@@ -199,13 +199,13 @@ impl Calls {
         &self,
         connection: &Connection,
         member_id: &Arc<str>,
-        claim: JoinData<'_>,
+        join_data: JoinData<'_>,
     ) -> Result<Pending<JoinGroupRequest>, CallError> {
         let subscription = ConsumerProtocolSubscription {
             topics: Vec::new(),
-            user_data: Some(claim.user_data),
-            owned_partitions: self.state_topic.to_group_names(claim.owned),
-            generation_id: claim.generation,
+            user_data: Some(join_data.user_data),
+            owned_partitions: self.state_topic.to_group_names(join_data.owned),
+            generation_id: join_data.generation,
             rack_id: None,
         };
 
@@ -220,7 +220,7 @@ impl Calls {
                 name: PROTOCOL.into(),
                 metadata: encode(&subscription)?,
             }],
-            reason: Some(claim.reason.into()),
+            reason: Some(join_data.reason.into()),
         };
         Ok(connection.enqueue(&request, self.long_timeout()))
     }

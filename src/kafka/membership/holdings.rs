@@ -314,7 +314,7 @@ pub(super) struct OwnedPartitions {
     published: watch::Sender<Arc<Membership>>,
     held: BTreeSet<TopicPartition>,
     round: u64,
-    gaps: u64,
+    missed_generations: u64,
 }
 
 impl OwnedPartitions {
@@ -326,14 +326,14 @@ impl OwnedPartitions {
             published,
             held: BTreeSet::new(),
             round: 0,
-            gaps: 0,
+            missed_generations: 0,
         };
         (holdings, mailbox, membership)
     }
 
     /// The partitions that no other member may get yet: those that are owned, and those that are
     /// revoked but not yet released.
-    pub(super) fn claims(&self) -> BTreeSet<TopicPartition> {
+    pub(super) fn owned_partitions(&self) -> BTreeSet<TopicPartition> {
         let revoking = self.mailbox.revoking();
         self.held.iter().chain(revoking.keys()).cloned().collect()
     }
@@ -360,7 +360,7 @@ impl OwnedPartitions {
             revoking.retain(|tp, _| !assigned.contains(tp));
         } else {
             revoking.clear();
-            self.gaps += 1;
+            self.missed_generations += 1;
         }
 
         drop(revoking);
@@ -380,7 +380,7 @@ impl OwnedPartitions {
         let mut next = Membership::clone(&self.published.borrow());
         change(&mut next);
         next.round = self.round;
-        next.gaps = self.gaps;
+        next.gaps = self.missed_generations;
 
         let (state, mirror): (Vec<_>, Vec<_>) = self
             .held
@@ -427,21 +427,21 @@ mod tests {
             (&first.mirror, &first.revoking),
             (&tps(&[1]), &tps(&[2, 3]))
         );
-        assert_eq!(holdings.claims(), tps(&[1, 2, 3]));
+        assert_eq!(holdings.owned_partitions(), tps(&[1, 2, 3]));
         handle.given_up(first.round, &tps(&[2]));
         assert!(holdings.is_giving_up());
-        assert_eq!(holdings.claims(), tps(&[1, 3]));
+        assert_eq!(holdings.owned_partitions(), tps(&[1, 3]));
         // Partition 3 comes back and is revoked again. The report about the first revocation does
         // not count for the second.
         holdings.assign(tps(&[1, 3]), Continuity::Unbroken);
         assert!(!holdings.is_giving_up());
         holdings.assign(tps(&[1]), Continuity::Unbroken);
         handle.given_up(first.round, &tps(&[3]));
-        assert_eq!(holdings.claims(), tps(&[1, 3]));
+        assert_eq!(holdings.owned_partitions(), tps(&[1, 3]));
         holdings.publish(|_| {});
         let second = Arc::clone(&handle.membership().borrow());
         handle.given_up(second.round, &tps(&[3]));
-        assert_eq!(holdings.claims(), tps(&[1]));
+        assert_eq!(holdings.owned_partitions(), tps(&[1]));
     }
 
     #[test]
@@ -456,7 +456,7 @@ mod tests {
         let now = Arc::clone(&handle.membership().borrow());
         assert_eq!(now.gaps, 1, "what is ours still is to be looked at anew");
         assert_eq!((&now.mirror, now.revoking.len()), (&tps(&[3]), 0));
-        assert_eq!(holdings.claims(), tps(&[3]));
+        assert_eq!(holdings.owned_partitions(), tps(&[3]));
     }
 
     #[test]
@@ -479,7 +479,7 @@ mod tests {
                 .collect::<BTreeSet<_>>(),
             mixed
         );
-        assert!(!holdings.is_giving_up() && holdings.claims().is_empty());
+        assert!(!holdings.is_giving_up() && holdings.owned_partitions().is_empty());
     }
 
     #[test]

@@ -174,7 +174,7 @@ fn read_subscription(
         // No member can know a generation that has not begun yet. Such a subscription is from
         // before the group was deleted and created again, so it is older than all others.
         generation: Some(subscription.generation_id)
-            .filter(|claimed| *claimed < generation)
+            .filter(|reported| *reported < generation)
             .unwrap_or(BEFORE_FIRST_GENERATION),
         owned: state_topic
             .to_process_names(&subscription.owned_partitions)
@@ -305,36 +305,36 @@ fn decide(
     before: Option<&Plan>,
 ) -> Assignment {
     let restarted = before
-        .map(|plan| update_old_claims(members, plan))
+        .map(|plan| update_owned_partitions(members, plan))
         .unwrap_or_default();
-    let claims = |members: &[Joined]| -> Vec<Member> {
+    let snapshot = |members: &[Joined]| -> Vec<Member> {
         members.iter().map(|joined| joined.member.clone()).collect()
     };
 
     let Some(work) = work else {
-        return assign::keep(&claims(members));
+        return assign::keep(&snapshot(members));
     };
-    let assignment = share(&claims(members), work);
+    let assignment = share(&snapshot(members), work);
     if restarted.is_empty() {
         return assignment;
     }
 
-    // A restarted process is not really working on the partitions that `update_old_claims` has
-    // added to its owned partitions. So each one that it does not get back is removed from them,
-    // and the new owner need not wait a generation for the release.
+    // A restarted process is not really working on the partitions that `update_owned_partitions`
+    // has added to its owned partitions. So each one that it does not get back is removed from
+    // them, and the new owner need not wait a generation for the release.
     for Joined { member, .. } in members.iter_mut() {
         if let Some(earlier) = restarted.get(&member.id) {
             let target = assignment.target.get(&member.id).into_iter().flatten();
             member.owned = target.filter(|tp| earlier.contains(tp)).cloned().collect();
         }
     }
-    share(&claims(members), work)
+    share(&snapshot(members), work)
 }
 
 /// Updates each member's owned partitions if they are older than the last assignment, by adding the
 /// partitions that this assignment gave to the member. Returns these partitions for each member
 /// whose process has restarted.
-fn update_old_claims(
+fn update_owned_partitions(
     members: &mut [Joined],
     last_plan: &Plan,
 ) -> BTreeMap<Arc<str>, BTreeSet<TopicPartition>> {

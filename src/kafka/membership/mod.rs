@@ -231,15 +231,15 @@ impl GroupMember {
         loop {
             let connection = self.calls.connection(Lane::Group).await;
             let connection = connection.map_err(|error| self.on_coordinator_lost(error))?;
-            let claim = JoinData {
-                owned: &self.holdings.claims(),
+            let join_data = JoinData {
+                owned: &self.holdings.owned_partitions(),
                 generation: self.generation,
                 user_data: self.member_data().map_err(CallError::from)?,
                 reason,
             };
 
             let sent = boot_time();
-            let pending = self.calls.join(&connection, &self.member_id, claim)?;
+            let pending = self.calls.join(&connection, &self.member_id, join_data)?;
             let response = self
                 .await_with_heartbeats(&connection, pending, self.generation)
                 .await?;

@@ -33,7 +33,7 @@ pub(crate) fn failed(
     let (kind, reason, cause) = match failure {
         // The partition is being stopped, and the destination has not accepted the epoch barrier.
         // Late appends can therefore still arrive, so truemirror waits until none can.
-        _ if partition.is_fencing() => {
+        _ if partition.is_in_last_stop_steps() => {
             let wait = cx.parts.unfenced_wait;
             warn!(
                 mirror = %cx.name,

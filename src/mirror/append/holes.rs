@@ -56,7 +56,8 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     });
 
     if partition.machine().is_filling() {
-        let spoils = |fill_range| breaks_timestamp_lookups(fill_range, partition.means(cx));
+        let spoils =
+            |fill_range| breaks_timestamp_lookups(fill_range, partition.fill_conditions(cx));
         if is_gap && hole.begun.is_none() && partition.fill_range().is_some_and(spoils) {
             let name = partition.name();
             warn!(
@@ -75,14 +76,14 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
 }
 
 /// Queues the next batches of empty records that fill the lead-in.
-pub(super) fn queue_prefix(
+pub(super) fn queue_lead_in(
     partition: &mut Partition,
     empties: &mut Empties,
     memory: &mut Memory,
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let Some(prefix) = partition.state().prefix() else {
+    let Some(lead_in) = partition.state().prefix() else {
         return;
     };
     let Some(broker) = partition.destination().broker() else {
@@ -98,9 +99,9 @@ pub(super) fn queue_prefix(
     let depth = config.max_in_flight;
     let batch_bytes = config.max_batch_bytes;
     let queue = partition.queue_mut();
-    while queue.len() < depth && queue.reading().offset < prefix.end_offset {
+    while queue.len() < depth && queue.reading().offset < lead_in.end_offset {
         let offset = queue.reading().offset;
-        match empties.batch(offset, prefix.end_offset, batch_bytes, FILLER_TIME) {
+        match empties.batch(offset, lead_in.end_offset, batch_bytes, FILLER_TIME) {
             Ok(batch) => queue.push(Queued::new(batch, Arc::new(memory.reserve_for(broker, 0)))),
             Err(error) => {
                 let reason = format!("empty records cannot be encoded: {error}");

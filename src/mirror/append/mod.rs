@@ -183,7 +183,7 @@ impl Appenders {
         {
             for key in lane.listed() {
                 if let Some(partition) = partitions.get_mut(*key) {
-                    holes::queue_prefix(partition, &mut self.empties, memory, cx, effects);
+                    holes::queue_lead_in(partition, &mut self.empties, memory, cx, effects);
                 }
             }
 

@@ -80,7 +80,7 @@ impl Aligner {
             return;
         }
 
-        if partition.is_fencing() {
+        if partition.is_in_last_stop_steps() {
             // Mirroring of the partition is in the last steps of being stopped. All records that
             // the destination has by then stay there, so no comparison is needed.
             partition.drive(effects, |machine| machine.compared(Comparison::Equal));

@@ -29,7 +29,7 @@ use crate::response::Requested;
 const PARTITIONS_PER_REQUEST: usize = 32;
 
 /// A request names all waiting partitions this often, so that their lag stays current.
-const ENDS_EVERY: Duration = Duration::from_secs(1);
+const LAG_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The partitions with a backlog of one fetcher.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ pub(super) struct Backlog {
     /// When the last request was sent.
     sent_at: Option<Instant>,
     /// When a request last named all waiting partitions.
-    all_sent_at: Option<Instant>,
+    all_requested_at: Option<Instant>,
 }
 
 impl Backlog {
@@ -84,9 +84,9 @@ impl Backlog {
     }
 
     /// Takes back the connection of a request that has ended.
-    pub(super) fn release(&mut self, link: FetchConnection) {
+    pub(super) fn release(&mut self, connection: FetchConnection) {
         self.in_flight = self.in_flight.saturating_sub(1);
-        self.idle.push(link);
+        self.idle.push(connection);
     }
 
     /// Updates the latency estimate from any request of the fetcher. A failed request has no
@@ -118,14 +118,14 @@ impl Backlog {
     /// returning no batch stays in the long poll.
     pub(super) fn enter(&mut self, polled: &[Requested], partitions: &Partitions) {
         let polled = polled.iter().filter_map(|entry| partitions.get(entry.key));
-        let behind = polled.filter(|partition| {
+        let lagging = polled.filter(|partition| {
             partition.unfetched() > 0 && !partition.queue().reading().lacks_batch()
         });
-        let behind: BTreeSet<_> = behind
+        let lagging: BTreeSet<_> = lagging
             .map(|partition| (partition.unfetched(), partition.key()))
             .collect();
 
-        for (_, member) in behind.into_iter().rev() {
+        for (_, member) in lagging.into_iter().rev() {
             if self.members.insert(member) {
                 self.waiting.push_front(member);
             }
@@ -154,14 +154,15 @@ impl Backlog {
 
         // Divide the memory among the requests, and each request among its partitions.
         let record_bytes = self.overhead.records_in(memory_bytes);
-        let requests = self.distance.requests(self.len(), record_bytes);
-        let per_request = self
+        let planned = self.distance.requests(self.len(), record_bytes);
+        let partitions_per_request = self
             .len()
-            .div_ceil(requests.count)
+            .div_ceil(planned.count)
             .clamp(1, PARTITIONS_PER_REQUEST);
-        let (max_bytes, partition_bytes) = config.backlog_sizes(requests.bytes, per_request);
+        let (max_bytes, partition_bytes) =
+            config.backlog_sizes(planned.bytes, partitions_per_request);
         let reserved_bytes = self.overhead.memory_for(max_bytes);
-        if self.in_flight >= requests.count
+        if self.in_flight >= planned.count
             || !memory.has_room_for_backlog(key.destination, reserved_bytes)
         {
             return None;
@@ -169,8 +170,11 @@ impl Backlog {
 
         // A response has the end offsets only of the partitions that were named. If they do not all
         // fit into the requests in flight, the lag of the others would go stale.
-        let names_all = self.len() > requests.count.saturating_mul(per_request)
-            && self.all_sent_at.is_none_or(|at| at + ENDS_EVERY <= now);
+        let requests_all_waiting = self.len()
+            > planned.count.saturating_mul(partitions_per_request)
+            && self
+                .all_requested_at
+                .is_none_or(|at| at + LAG_REFRESH_INTERVAL <= now);
         let mut members = Vec::new();
         for _ in 0..self.waiting.len() {
             let member = self.waiting.pop_front()?;
@@ -190,7 +194,7 @@ impl Backlog {
                 }
                 Some(_) => members.push(member),
             }
-            if members.len() >= per_request && !names_all {
+            if members.len() >= partitions_per_request && !requests_all_waiting {
                 break;
             }
         }
@@ -199,8 +203,8 @@ impl Backlog {
             return None;
         }
 
-        if names_all {
-            self.all_sent_at = Some(now);
+        if requests_all_waiting {
+            self.all_requested_at = Some(now);
         }
         self.memory_bytes = record_bytes;
         self.sent_at = Some(now);
@@ -223,16 +227,17 @@ impl Backlog {
         partitions: &Partitions,
     ) -> Vec<Requested> {
         let mut crowded_out = Vec::new();
-        let mut is_filling = false;
+        let mut has_any_advanced = false;
         requested.retain(|entry| {
             let partition = partitions.get(entry.key);
             let has_advanced = partition
                 .is_some_and(|partition| partition.queue().reading().offset > entry.offset);
             // A broker fills its response in the order of the request. So a partition without
             // records can have been crowded out only if an earlier partition has received some.
-            is_filling |= has_advanced;
+            has_any_advanced |= has_advanced;
 
-            let stays = is_filling && partition.is_some_and(|partition| partition.unfetched() > 0);
+            let stays =
+                has_any_advanced && partition.is_some_and(|partition| partition.unfetched() > 0);
             if stays && has_advanced {
                 self.waiting.push_back(entry.key);
             } else if stays {

@@ -183,11 +183,12 @@ impl Fetchers {
             state.sessions.wake_for(partition.key());
         }
 
-        let fits = fetcher.is_none_or(|key| key.isolation == transactions::isolation(partition));
-        if fits {
+        let is_right_fetcher =
+            fetcher.is_none_or(|key| key.isolation == transactions::isolation(partition));
+        if is_right_fetcher {
             self.due.extend(fetcher);
         }
-        fits
+        is_right_fetcher
     }
 
     pub(super) fn wake(&mut self, key: FetcherKey) {
@@ -268,8 +269,10 @@ impl Fetchers {
             }
         }
         for (_, key, session) in order {
-            if let Some((request, link)) = self.next_poll(key, session, partitions, memory, cx) {
-                request.send(key, link, partitions, memory, cx, effects);
+            if let Some((request, connection)) =
+                self.next_poll(key, session, partitions, memory, cx)
+            {
+                request.send(key, connection, partitions, memory, cx, effects);
             }
         }
     }
@@ -282,34 +285,35 @@ impl Fetchers {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let behind = self
+        let with_backlog = self
             .by_key
             .iter()
             .filter(|(_, state)| state.backlog.len() > 0);
-        let order: BTreeSet<_> = behind
+        let order: BTreeSet<_> = with_backlog
             .map(|(key, state)| (state.backlog.sent_at(), *key))
             .collect();
         for (_, key) in &order {
             // The backlogs for one destination broker share its memory equally.
-            let rivals = order
+            let sharing_memory = order
                 .iter()
                 .filter(|(_, other)| other.destination == key.destination);
-            let bytes =
-                self.rate_limit.request_bytes(memory.backlog_bytes()) / rivals.count().max(1);
+            let bytes = self.rate_limit.request_bytes(memory.backlog_bytes())
+                / sharing_memory.count().max(1);
             let Some(FetcherState { backlog, .. }) = self.by_key.get_mut(key) else {
                 continue;
             };
 
-            let members = backlog.len();
+            let len_before = backlog.len();
             while let Some(request) = backlog.next_request(*key, bytes, partitions, memory, cx) {
-                let link = backlog.take_idle().unwrap_or_else(|| FetchConnection {
+                let connection = backlog.take_idle().unwrap_or_else(|| FetchConnection {
                     lane: next_lane(&mut self.last_lane),
                     fetcher: Fetcher::without_session(),
                 });
-                request.send(*key, link, partitions, memory, cx, effects);
+                request.send(*key, connection, partitions, memory, cx, effects);
             }
             // Partitions that have left the backlog return to the long poll.
-            self.due.extend((backlog.len() < members).then_some(*key));
+            self.due
+                .extend((backlog.len() < len_before).then_some(*key));
         }
     }
 
@@ -322,11 +326,11 @@ impl Fetchers {
         memory: &Memory,
         cx: &Context,
     ) -> Option<(Request, FetchConnection)> {
-        let rivals = self
+        let sharing_memory = self
             .by_key
             .keys()
             .filter(|other| other.destination == key.destination);
-        let share = memory.poll_bytes() / rivals.count().max(1);
+        let share = memory.poll_bytes() / sharing_memory.count().max(1);
         let busy_bytes = self.rate_limit.request_bytes(share);
         let (max_bytes, _) = cx
             .parts
@@ -472,14 +476,14 @@ impl Fetchers {
         );
 
         // A partition that was not requested, or that this process no longer has, is skipped.
-        let mut by_key = requested.clone();
-        by_key.sort_unstable_by_key(|entry| entry.key);
+        let mut sorted_requested = requested.clone();
+        sorted_requested.sort_unstable_by_key(|entry| entry.key);
         let mut has_advanced = false;
         for fetched in outcome.partitions {
             if let Some(member) = partitions.key_of(&fetched.partition)
-                && let Ok(index) = by_key.binary_search_by_key(&member, |entry| entry.key)
+                && let Ok(index) = sorted_requested.binary_search_by_key(&member, |entry| entry.key)
                 && let Some((requested, partition)) =
-                    by_key.get(index).zip(partitions.get_mut(member))
+                    sorted_requested.get(index).zip(partitions.get_mut(member))
             {
                 let origin = FetchOrigin {
                     offset: requested.offset,
@@ -530,10 +534,10 @@ impl Fetchers {
 /// show that the source is reachable. OFFSET_OUT_OF_RANGE does, because only the leader of a partition
 /// knows its offsets.
 fn is_from_source(outcome: &FetchOutcome, requested: &[Requested]) -> bool {
-    let unknown = outcome.partitions.iter().filter(|fetched| {
+    let rejected = outcome.partitions.iter().filter(|fetched| {
         ![ErrorCode::NONE, ErrorCode::OFFSET_OUT_OF_RANGE].contains(&fetched.error_code)
     });
-    unknown.count() < requested.len()
+    rejected.count() < requested.len()
 }
 
 /// Updates the time of the last contact with the source for each requested partition. One that is
@@ -554,12 +558,12 @@ fn note_contact(
         matching.map(|fetched| &fetched.partition).collect()
     };
 
-    let refused = names_where(|fetched| !fetched.error_code.is_none());
+    let rejected = names_where(|fetched| !fetched.error_code.is_none());
     let diverged = names_where(|fetched| fetched.diverging.is_some());
     let now = Instant::now();
     for entry in requested {
         if let Some(partition) = partitions.get_mut(entry.key)
-            && !refused.contains(partition.name())
+            && !rejected.contains(partition.name())
         {
             partition.source_mut().fetched(now, ends_age);
             // The request carried the leader epoch of the last fetched record. A leader without

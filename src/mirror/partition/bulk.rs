@@ -55,7 +55,7 @@ impl Partition {
             holes: ahead.missing.div_ceil(2),
             ..ahead
         };
-        choose(worst_case, self.means(cx)) == FillStrategy::Bulk
+        choose(worst_case, self.fill_conditions(cx)) == FillStrategy::Bulk
     }
 
     /// True if a bulk fill may have something to do.
@@ -117,7 +117,7 @@ impl Partition {
 
     fn next_bulk_task(&mut self, cx: &Context) -> BulkTask {
         let leaders = cx.parts.destination.leaders();
-        let means = self.means(cx);
+        let conditions = self.fill_conditions(cx);
         let current_topic_id = leaders.topic_id(&self.name.topic);
         let metadata = leaders.partition(&self.name);
         let holes = self
@@ -141,8 +141,9 @@ impl Partition {
             work: self.bulk_work(),
             stage: self.fill_stage(),
             may_write: self.recorded.is_settled() && cx.ownership.owns(&self.name),
-            is_allowed: means.method == Method::Append,
-            is_worthwhile: holes.is_some_and(|holes| choose(holes, means) == FillStrategy::Bulk),
+            is_allowed: conditions.method == Method::Append,
+            is_worthwhile: holes
+                .is_some_and(|holes| choose(holes, conditions) == FillStrategy::Bulk),
             is_same_topic: topic_identity == TopicIdentity::Same,
             start: self.logs.destination_start.unwrap_or(0),
             copied: machine.is_positioned().then(|| machine.acknowledged_end()),
@@ -177,6 +178,6 @@ impl Partition {
             return None;
         }
 
-        is_slow(self.fill_range()?, self.means(cx)).then_some(blocker)
+        is_slow(self.fill_range()?, self.fill_conditions(cx)).then_some(blocker)
     }
 }

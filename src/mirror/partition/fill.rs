@@ -47,9 +47,13 @@ impl Partition {
     /// The next range to fill: the rest of the lead-in, the gap before the queue, or the holes up
     /// to the last stable offset as estimated from the last response. `None` if no hole is known.
     pub(crate) fn fill_range(&self) -> Option<FillRange> {
-        if let Some(prefix) = self.state().prefix() {
-            let reached = self.machine.acknowledged_end().max(prefix.first_offset);
-            return Some(FillRange::between(Kind::LeadIn, reached, prefix.end_offset));
+        if let Some(lead_in) = self.state().prefix() {
+            let reached = self.machine.acknowledged_end().max(lead_in.first_offset);
+            return Some(FillRange::between(
+                Kind::LeadIn,
+                reached,
+                lead_in.end_offset,
+            ));
         }
 
         if let (Some(hole), Some(start)) = (self.queue.next_hole(), self.logs.source_start)
@@ -66,7 +70,7 @@ impl Partition {
     /// Returns the facts that decide which fill methods are available. `may_bulk`, which allows
     /// filling with batches of placeholder records, is always true here. A caller that knows of a
     /// blocker overrides it.
-    pub(crate) fn means(&self, cx: &Context) -> FillConditions {
+    pub(crate) fn fill_conditions(&self, cx: &Context) -> FillConditions {
         let fill = cx.parts.config.fill;
         let topic = cx.topics.topics.get(&self.name.topic);
         let partitions = topic.and_then(|topic| u32::try_from(topic.partitions).ok());
@@ -145,6 +149,6 @@ impl Partition {
 
     /// The fill method for the next range, which `fill_range` returns.
     pub(crate) fn fill_strategy(&self, cx: &Context) -> Option<FillStrategy> {
-        Some(choose(self.fill_range()?, self.means(cx)))
+        Some(choose(self.fill_range()?, self.fill_conditions(cx)))
     }
 }

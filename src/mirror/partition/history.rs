@@ -225,7 +225,7 @@ impl Partition {
     /// Updates the current turn when the destination has acknowledged the offsets below `end`.
     /// Returns true if the source's leader epoch at the last of them differs from the one before.
     pub(super) fn note_end(&mut self, end: i64) -> bool {
-        if self.undecided().is_some() || self.is_fencing() {
+        if self.undecided().is_some() || self.is_in_last_stop_steps() {
             self.own_turn.finish();
         }
 

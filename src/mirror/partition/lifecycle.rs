@@ -58,7 +58,7 @@ impl Partition {
             reasons: reason_text::CODEC,
         };
         for effect in self.lifecycle.on(event, &now) {
-            self.carry_out(effect, cx, effects);
+            self.execute(effect, cx, effects);
         }
     }
 
@@ -98,16 +98,16 @@ impl Partition {
         self.on(Event::Positioned, cx, effects);
         // The last steps of a stop do not compare both logs, so the turn learns here where the
         // destination's log ends.
-        if self.is_fencing() {
+        if self.is_in_last_stop_steps() {
             self.own_turn.found_end(self.tail.limit(cursor));
         }
 
-        let is_first = self.machine.resume_cause() == ResumeCause::Started;
+        let is_first_resume = self.machine.resume_cause() == ResumeCause::Started;
         // After a restart, the age of the first fetched record is taken as the length of an outage.
         // That does not apply just after a takeover.
         let follows_takeover = self.takeover.take_just_ended();
         let continues_copy =
-            is_first && !follows_takeover && self.logs.destination_start < Some(cursor);
+            is_first_resume && !follows_takeover && self.logs.destination_start < Some(cursor);
         let filled = self.queue.position(cursor, continues_copy);
         self.metrics.offsets_filled.inc_by(filled);
 
@@ -132,11 +132,11 @@ impl Partition {
         effects.schedule(self.key(), PartitionAction::Advance);
 
         self.metrics.offsets_filled.inc_by(counted.filled);
-        if let Some(prefix) = self.state().prefix() {
+        if let Some(lead_in) = self.state().prefix() {
             self.metrics.offsets_filled.inc_by(counted.records);
             // The lead-in is now filled. A trim can remove its fillers only once the high watermark
             // has passed them.
-            if self.machine.acknowledged_end() >= prefix.end_offset {
+            if self.machine.acknowledged_end() >= lead_in.end_offset {
                 effects.schedule_all(
                     self.key(),
                     [PartitionAction::ReadWatermark, PartitionAction::Trim],
@@ -220,7 +220,7 @@ impl Partition {
 
     /// Executes one effect. Dropping the queue or the append machine loses no record: nothing in
     /// the queue counts as mirrored, and a resume asks the destination where to continue.
-    fn carry_out(&mut self, effect: Effect<Instant>, cx: &Context, effects: &mut Effects) {
+    fn execute(&mut self, effect: Effect<Instant>, cx: &Context, effects: &mut Effects) {
         let key = self.key();
         match effect {
             Effect::Write(write) => self.write(write, cx, effects),
@@ -263,7 +263,7 @@ impl Partition {
             Effect::Barrier => {
                 self.end_copy(self.machine.acknowledged_end(), cx);
                 self.drop_queue();
-                self.fence(cx, effects);
+                self.write_barrier_if_needed(cx, effects);
             }
             Effect::WriteStopped(end) => {
                 let write = PartitionWrite {
@@ -297,7 +297,7 @@ impl Partition {
     /// clients. Some clients show an epoch barrier as a message, so it is written only if an
     /// earlier request can still arrive, or if fillers need it. Otherwise it is enough to check
     /// that the log ends at the cursor and is replicated.
-    fn fence(&mut self, cx: &Context, effects: &mut Effects) {
+    fn write_barrier_if_needed(&mut self, cx: &Context, effects: &mut Effects) {
         let log = LogAtStop {
             now: Instant::now(),
             end: self.machine.acknowledged_end(),

@@ -530,7 +530,7 @@ impl Partition {
 
     /// True in the last steps of a stop, which copy nothing more and may write an epoch barrier.
     /// Only the end of the destination's log matters then.
-    pub(crate) fn is_fencing(&self) -> bool {
+    pub(crate) fn is_in_last_stop_steps(&self) -> bool {
         self.state().stop().is_some_and(|stop| stop.is_last())
     }
 
@@ -595,7 +595,7 @@ impl Partition {
             Some(offsets) => {
                 high_watermark.min(offsets.first_offset.max(self.tail.confirmed_end()))
             }
-            None if self.is_fencing() => high_watermark,
+            None if self.is_in_last_stop_steps() => high_watermark,
             None => self.tail.limit(high_watermark),
         };
 

@@ -49,7 +49,7 @@ pub(crate) struct RecordsOrder {
     /// delayed Produce request of the mirror that has an earlier epoch.
     pub(crate) producer_epoch: ProducerEpoch,
     /// The settings and conditions that determine how the partition can fill holes.
-    pub(crate) means: FillConditions,
+    pub(crate) conditions: FillConditions,
 }
 
 /// A partition's state in a takeover, from the time it asks for one until the takeover ends.

@@ -33,15 +33,15 @@ fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
 
     // Consumer offset sync needs two rounds: one reads the offset that was committed before the
     // deletion, and a later one syncs it.
-    let for_rounds = groups.interval.saturating_mul(2);
+    let two_rounds = groups.interval.saturating_mul(2);
 
     // Only topics with synced consumer offsets need the full delay. A new group is stored in the
     // state topic in its first sync round, which is early enough to extend the shorter delay of its
     // topic.
     if cx.parts.states.model().has_synced_offsets(&cx.name, topic) {
-        for_rounds.saturating_add(groups.max_wait)
+        two_rounds.saturating_add(groups.max_wait)
     } else {
-        for_rounds
+        two_rounds
     }
 }
 
@@ -69,9 +69,9 @@ impl Partition {
                 .or_else(|| self.start_at_switch(cx))?,
         };
 
-        let is_ahead = Some(target) > self.logs.destination_start;
+        let deletes_something = Some(target) > self.logs.destination_start;
         let clearance = self.clearance_for(target)?;
-        (is_ahead && self.may_trim(cx)).then_some((target, clearance))
+        (deletes_something && self.may_trim(cx)).then_some((target, clearance))
     }
 
     /// Asks the gate whether everything below `new_start` may be deleted.
@@ -115,10 +115,10 @@ impl Partition {
     fn delayed_start(&mut self, cx: &Context) -> Option<i64> {
         let start = self.logs.source_start?;
         let delay = trim_delay(&self.name.topic, cx);
-        let heard_at = self.source.responded_at();
+        let responded_at = self.source.responded_at();
         let max_outage = cx.parts.config.fetch.max_wait.saturating_add(OVERDUE);
-        self.source_starts.note_response(heard_at, max_outage);
-        let delayed = self.source_starts.delayed(start, heard_at, delay);
+        self.source_starts.note_response(responded_at, max_outage);
+        let delayed = self.source_starts.delayed(start, responded_at, delay);
 
         // The fillers of a gap are deleted without delay. The operator is told about the missing
         // records in any case.

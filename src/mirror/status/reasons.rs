@@ -420,13 +420,13 @@ fn filling(partition: &Partition, now: Instant) -> Option<String> {
         (end.saturating_sub(first) >= WIDE).then(|| progress(activity, first, reached, end, spent))
     };
 
-    if let Some(prefix) = partition.state().prefix() {
+    if let Some(lead_in) = partition.state().prefix() {
         let activity = "filling the offsets before the source's log start offset";
         return describe(
             activity,
-            prefix.first_offset,
-            prefix.end_offset,
-            prefix.begun_at,
+            lead_in.first_offset,
+            lead_in.end_offset,
+            lead_in.begun_at,
         );
     }
 

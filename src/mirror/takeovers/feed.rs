@@ -225,7 +225,7 @@ impl Feed {
             self.chunks.skip_to(&self.order.after_hole);
         }
         let hole = FillRange::between(Kind::Holes, sum.end_offset, self.chunks.reading().offset);
-        if is_only_hole || is_slow(hole, self.order.means) {
+        if is_only_hole || is_slow(hole, self.order.conditions) {
             self.chunks.end_hole()?;
         }
         Ok(())

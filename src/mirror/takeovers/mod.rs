@@ -72,8 +72,8 @@ pub(crate) fn delays_appends(
     let reached = partition.machine().acknowledged_end();
     // A lead-in is never filled by appends if it is longer than `prefix_limit`. The partition waits
     // until a takeover is possible.
-    let is_above_limit = partition.state().prefix().is_some_and(|prefix| {
-        prefix.end_offset.saturating_sub(reached) > fill.prefix_limit
+    let is_above_limit = partition.state().prefix().is_some_and(|lead_in| {
+        lead_in.end_offset.saturating_sub(reached) > fill.prefix_limit
             && partition.fill_stage() != FillStage::Prefix
     });
     if !is_above_limit && partition.fill_strategy(cx) != Some(FillStrategy::Leave) {
@@ -110,8 +110,8 @@ fn order_for(
             records: None,
         })
     };
-    if let Some(prefix) = partition.state().prefix() {
-        return jump(prefix.end_offset);
+    if let Some(lead_in) = partition.state().prefix() {
+        return jump(lead_in.end_offset);
     }
 
     let queue = partition.queue();
@@ -148,7 +148,7 @@ fn order_for(
             last_epoch: queue.cursor_epoch(),
             after_hole: Reading::at(hole.end_offset, hole.epoch),
             producer_epoch: ProducerEpoch(partition.machine().producer_epoch().0.checked_add(1)?),
-            means: partition.means(cx),
+            conditions: partition.fill_conditions(cx),
         }),
     })
 }

@@ -12,7 +12,7 @@ async fn filling_up_to_the_source_log_start_ends_if_the_destination_already_star
     let key = harness.own(PartitionState::Unknown, PartitionState::LogTruncation);
     harness.step(key, PartitionAction::Reconcile);
     harness.align(key, 4);
-    for (destination_start, has_prefix) in [(0, true), (4, false)] {
+    for (destination_start, has_lead_in) in [(0, true), (4, false)] {
         harness
             .partition(key)
             .logs_mut()
@@ -21,7 +21,7 @@ async fn filling_up_to_the_source_log_start_ends_if_the_destination_already_star
         assert!(harness.partition(key).state().works());
         assert_eq!(
             harness.partition(key).state().prefix().is_some(),
-            has_prefix
+            has_lead_in
         );
     }
 }

@@ -62,7 +62,7 @@ impl Harness {
         }
     }
 
-    fn is_fencing(&mut self, key: PartitionKey) -> bool {
+    fn is_at_barrier(&mut self, key: PartitionKey) -> bool {
         matches!(self.stop(key), Stop::Fence { .. })
     }
 }
@@ -138,7 +138,7 @@ async fn a_source_that_responded_while_a_partition_was_stopping_gets_the_full_ti
     harness.pass_while_source_says(Duration::from_secs(59), key, Err(EndOffsetsError));
     assert_eq!(harness.goal(key), Some(50));
     harness.pass_while_source_says(Duration::from_secs(3), key, Err(EndOffsetsError));
-    assert!(harness.is_fencing(key));
+    assert!(harness.is_at_barrier(key));
 }
 
 #[tokio::test(start_paused = true)]
@@ -155,7 +155,7 @@ async fn stopping_gives_up_on_the_source_after_10_seconds_of_silence_even_before
             assert!(harness.stop(key).copies(), "{silent_before}");
             harness.pass_while_source_says(Duration::from_secs(1), key, Err(EndOffsetsError));
         }
-        assert!(harness.is_fencing(key), "{silent_before}");
+        assert!(harness.is_at_barrier(key), "{silent_before}");
     }
 }
 
@@ -187,7 +187,7 @@ async fn stopping_eventually_gives_up_on_a_source_that_responds_but_sends_no_rec
     harness.pass_while_source_says(LONG, key, Ok(70));
     assert_eq!(harness.goal(key), Some(50));
     harness.pass_while_source_says(2 * LONG, key, Ok(70));
-    assert!(harness.is_fencing(key));
+    assert!(harness.is_at_barrier(key));
 }
 
 #[tokio::test(start_paused = true)]
@@ -214,7 +214,7 @@ async fn a_lost_control_batch_response_does_not_block_stopping_pausing_or_reassi
         harness.filled(key, FillResponse::Lost);
         harness.pass(Duration::from_secs(1));
         match state {
-            State::Stopping { .. } => assert!(harness.is_fencing(key)),
+            State::Stopping { .. } => assert!(harness.is_at_barrier(key)),
             State::Draining {
                 after: After::Pause,
                 ..
@@ -234,7 +234,7 @@ async fn a_newly_assigned_partition_stops_without_a_control_record_if_it_has_cau
         harness.written(key, write_state(PartitionState::Stopping), Ok(Ok(2)));
         harness.source_ends(key, source_end);
         harness.pass_while_source_says(Duration::from_secs(11), key, source_end);
-        assert!(harness.is_fencing(key), "{source_end:?}");
+        assert!(harness.is_at_barrier(key), "{source_end:?}");
         harness.end_read(key, 10);
         let has_ended = *harness.stop(key) == Stop::End { end: 10 };
         assert_eq!(has_ended, source_end.is_ok());
@@ -242,7 +242,7 @@ async fn a_newly_assigned_partition_stops_without_a_control_record_if_it_has_cau
 }
 
 #[tokio::test(start_paused = true)]
-async fn stopping_writes_its_fencing_record_only_while_the_process_is_in_contact_with_its_group() {
+async fn stopping_writes_its_barrier_only_while_the_process_is_in_contact_with_its_group() {
     for failed in [false, true] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
@@ -258,12 +258,12 @@ async fn stopping_writes_its_fencing_record_only_while_the_process_is_in_contact
         assert_eq!(*harness.stop(key), Stop::Drain);
         harness.mirror.cx.parts.group.set_contact(true);
         harness.pass(Duration::from_secs(1));
-        assert!(harness.is_fencing(key));
+        assert!(harness.is_at_barrier(key));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn stopping_writes_no_fencing_record_to_a_recreated_destination_topic() {
+async fn stopping_writes_no_barrier_to_a_recreated_destination_topic() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
     let destination = &harness.mirror.cx.parts.destination;
@@ -325,7 +325,7 @@ async fn a_partition_that_another_process_began_to_stop_still_copies_the_last_re
         let mut harness = Harness::new();
         let key = harness.own(before, S::Stopping);
         harness.step(key, PartitionAction::Reconcile);
-        assert_eq!(harness.is_fencing(key), !copies, "{before}");
+        assert_eq!(harness.is_at_barrier(key), !copies, "{before}");
         if copies {
             harness.align(key, 10);
             harness.source_ends(key, Ok(50));

@@ -151,14 +151,14 @@ async fn a_log_start_above_prefix_limit_is_only_ever_reached_by_joining_as_a_bro
     let mut harness = Harness::with_takeover();
     let key = harness.own(PartitionState::Unknown, PartitionState::LogTruncation);
     harness.step(key, PartitionAction::Reconcile);
-    let find_prefix = |harness: &mut Harness| {
+    let find_lead_in = |harness: &mut Harness| {
         harness.align(key, 0);
         harness.on(key, Event::Compared { unread: true });
         harness.partition(key).logs_mut().compared(START, 0);
         harness.step(key, PartitionAction::Begin);
         assert!(harness.with(key, crate::takeovers::delays_appends));
     };
-    find_prefix(&mut harness);
+    find_lead_in(&mut harness);
     let job = harness.partition(key).takeover().waiting().unwrap();
     assert_eq!(
         (job.end, job.goal, job.records.is_some()),
@@ -167,7 +167,7 @@ async fn a_log_start_above_prefix_limit_is_only_ever_reached_by_joining_as_a_bro
 
     harness.pass(TICK);
     harness.end_takeover(Err(TakeoverError::Refused("no rights".to_owned())));
-    find_prefix(&mut harness);
+    find_lead_in(&mut harness);
     let partition = harness.partition(key);
     assert!(!partition.takeover().is_led() && partition.state().failure().is_none());
     assert!(harness.reason(key).contains("no rights"));

@@ -28,7 +28,7 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing
             let client_id = &clusters.config.destination.connection.client_id;
             let claims_of_others = clusters
                 .states
-                .quota_claims(&clusters.mirror.name.as_str().into());
+                .quota_references(&clusters.mirror.name.as_str().into());
             let quotas = BySide {
                 source,
                 destination,

@@ -104,7 +104,7 @@ fn changes(
     let mirror = clusters.mirror.name.as_str().into();
     let source_states = clusters.upstream.model();
     let returning = source_states.map(|states| states.acls_from(&clusters.destination.cluster));
-    let claims = clusters.states.acl_claims(&mirror);
+    let claims = clusters.states.acl_references(&mirror);
 
     let mut changes = acl_step(AclFacts {
         scope,

@@ -252,7 +252,7 @@ pub(crate) async fn plan_topics(
             copy: Seen::found(here.map(|here| here.topic_id)),
             reverse_mirror: there.and_then(|(there, ours)| there.mirrors_from(ours, &name).pop()),
             on_divergence: Some(clusters.mirror.policy.on_divergence),
-            ..clusters.states.topic_claims(&mirror, &name)
+            ..clusters.states.topic_usage(&mirror, &name)
         };
         // If an earlier mirror of the same configuration also selects this new topic, `run` would
         // assign the topic to that mirror first.

@@ -364,7 +364,7 @@ fn unmirrored_inputs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<Cluste
 }
 
 fn is_unmirrored(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
-    let claims = facts.states.topic_claims(facts.mirror, topic);
+    let claims = facts.states.topic_usage(facts.mirror, topic);
     let has_mirror =
         claims.own.is_some() || !claims.others.is_empty() || facts.active_side_of(topic).is_some();
 

@@ -241,7 +241,7 @@ fn standing(facts: &MirrorFacts<'_>, name: &Arc<str>) -> Standing {
         copy: Seen::found(facts.destination.topic_id(name)),
         reverse_mirror,
         on_divergence: Some(facts.setup.mirror.policy.on_divergence),
-        ..facts.states.topic_claims(facts.mirror, name)
+        ..facts.states.topic_usage(facts.mirror, name)
     };
     claims.standing()
 }

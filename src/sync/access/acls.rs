@@ -177,7 +177,7 @@ impl AclCopy {
         let scope = reading.scope(&context, &filter, copied);
 
         let model = context.states.model();
-        let claims = model.acl_claims(&context.mirror);
+        let claims = model.acl_references(&context.mirror);
         let mut changes = acl_step(AclFacts {
             scope: &scope,
             recorded,
@@ -319,7 +319,7 @@ impl AclCopy {
             self.own(claimed).await?;
             return Err(AclError::unreached("the state topic of the destination"));
         }
-        let claims = states.model().acl_claims(&self.context.mirror);
+        let claims = states.model().acl_references(&self.context.mirror);
         let (left, unclaimed): (Vec<_>, Vec<_>) =
             claimed.into_iter().partition(|rule| claims.has(rule));
 

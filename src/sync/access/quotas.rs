@@ -153,7 +153,7 @@ impl QuotaCopy {
         // A mirror needs to store claims only if another source is mirrored into the same
         // destination.
         let model = self.context.states.model();
-        let others = model.quota_claims(&self.context.mirror);
+        let others = model.quota_references(&self.context.mirror);
         let claimed = if others.is_empty() {
             QuotaNotes::new()
         } else {

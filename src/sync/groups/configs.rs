@@ -132,7 +132,10 @@ impl GroupConfigCopy {
             },
         )?;
 
-        let mut claims = context.states.model().group_config_claims(&context.mirror);
+        let mut claims = context
+            .states
+            .model()
+            .group_config_references(&context.mirror);
         for (group, values) in source {
             let current = match at_destination.remove(&group) {
                 Some(Ok(current)) => current,
@@ -188,7 +191,7 @@ impl GroupConfigCopy {
         record_keys(records, group, source_keys.clone()).await?;
 
         let is_read = states.read_to_end(self.context.request_timeout).await;
-        let claims = states.model().group_config_claims(&self.context.mirror);
+        let claims = states.model().group_config_references(&self.context.mirror);
 
         // Claim the keys that this mirror must remove again, until their configs are gone. A later
         // run can then repeat a removal that failed.

@@ -228,7 +228,7 @@ impl Context {
         TopicUsage {
             copy: Seen::found(copy),
             on_divergence: Some(self.settings.on_divergence),
-            ..self.states.model().topic_claims(&self.mirror, topic)
+            ..self.states.model().topic_usage(&self.mirror, topic)
         }
     }
 

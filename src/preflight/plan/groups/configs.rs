@@ -46,7 +46,7 @@ async fn changes(clusters: &MirrorClusters<'_>) -> Result<Vec<Row>, String> {
     let at_destination =
         at_destination.map_err(|error| format!("{}: {}", destination.name(), chain(&error)))?;
 
-    let claims = clusters.states.group_config_claims(&mirror);
+    let claims = clusters.states.group_config_references(&mirror);
     let mut rows = Vec::new();
     for (group, values) in at_source {
         let present = at_destination

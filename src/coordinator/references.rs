@@ -13,9 +13,9 @@ use crate::ReadModel;
 impl ReadModel {
     /// The ACLs that the other mirrors reference, split into running and stopped mirrors.
     #[doc(hidden)]
-    pub fn acl_claims(&self, mirror: &Arc<str>) -> AclReferences {
+    pub fn acl_references(&self, mirror: &Arc<str>) -> AclReferences {
         let ours = self.mirror(mirror).unwrap_or_default();
-        let mut claims = AclReferences::default();
+        let mut references = AclReferences::default();
         for (other, theirs) in self.mirrors().iter().filter(|(other, _)| *other != mirror) {
             // A pair keeps the ACLs of its two clusters equal. So if we belong to a pair, we also
             // manage the ACLs that a stopped mirror from the same source has copied, and that
@@ -23,36 +23,36 @@ impl ReadModel {
             let is_replaced_by_pair =
                 ours.pair.is_some() && theirs.source_cluster_id == ours.source_cluster_id;
             if !self.are_all_stopped(other) {
-                claims.following.extend(self.copied_acls(other));
+                references.following.extend(self.copied_acls(other));
             } else if !is_replaced_by_pair {
-                claims.failed_over.extend(self.copied_acls(other));
+                references.failed_over.extend(self.copied_acls(other));
             }
         }
-        claims
+        references
     }
 
     /// The group configs that mirrors from other sources reference. In a conflict, the running
     /// mirror with the lowest name wins.
     #[doc(hidden)]
-    pub fn group_config_claims(&self, mirror: &Arc<str>) -> GroupConfigReferences {
-        let mut claims = GroupConfigReferences::default();
+    pub fn group_config_references(&self, mirror: &Arc<str>) -> GroupConfigReferences {
+        let mut references = GroupConfigReferences::default();
         for other in self.mirrors_of_other_sources(mirror) {
             let is_preferred = other < *mirror && self.is_copying(&other);
             for (group, keys) in copied_configs(&self.group_records(&other, |_| true)) {
                 if is_preferred {
-                    let preferred = claims.preferred.entry(Arc::clone(&group)).or_default();
+                    let preferred = references.preferred.entry(Arc::clone(&group)).or_default();
                     preferred.extend(keys.iter().cloned());
                 }
-                claims.all.entry(group).or_default().extend(keys);
+                references.all.entry(group).or_default().extend(keys);
             }
         }
-        claims
+        references
     }
 
     /// The quotas that other mirrors reference: one entry for each running mirror with a different
     /// source cluster.
     #[doc(hidden)]
-    pub fn quota_claims(&self, mirror: &Arc<str>) -> Vec<QuotaNotes> {
+    pub fn quota_references(&self, mirror: &Arc<str>) -> Vec<QuotaNotes> {
         let others = self.mirrors_of_other_sources(mirror).into_iter();
         others
             .filter(|other| self.is_copying(other))

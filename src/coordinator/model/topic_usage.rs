@@ -43,7 +43,7 @@ impl ReadModel {
     /// Which mirrors have or had this topic, according to this state topic. The caller adds the
     /// facts that it has from elsewhere.
     #[doc(hidden)]
-    pub fn topic_claims(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicUsage {
+    pub fn topic_usage(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicUsage {
         let tenure_of = |mirror: &Arc<str>| {
             let recorded = self.topic(mirror, topic).as_ref().map(MirrorTopicState::of);
             // `truemirror finish` removes the state record of a topic. If the clients stayed on
@@ -71,12 +71,12 @@ impl ReadModel {
     /// Another mirror that has the topic, so that `mirror` must leave it alone. The mirror that
     /// records a topic first gets it. If both have recorded it, the one with the lower name does.
     pub fn rival(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
-        self.topic_claims(mirror, topic).rival()
+        self.topic_usage(mirror, topic).rival()
     }
 
     /// Another mirror that has stopped the topic, unless `mirror` has already started to mirror it.
     pub fn stopped_by(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
-        self.topic_claims(mirror, topic).stopped_by()
+        self.topic_usage(mirror, topic).stopped_by()
     }
 
     /// The mirror that stopped an existing topic, if `mirror` must therefore leave the topic to the
@@ -90,12 +90,12 @@ impl ReadModel {
         topic_id: TopicId,
         on_divergence: OnDivergence,
     ) -> Option<Arc<str>> {
-        let claims = TopicUsage {
+        let usage = TopicUsage {
             copy: Seen::Is(topic_id),
             on_divergence: Some(on_divergence),
-            ..self.topic_claims(mirror, topic)
+            ..self.topic_usage(mirror, topic)
         };
-        claims.left_to_clients_by()
+        usage.left_to_clients_by()
     }
 
     /// A deleted mirror that had stopped the topic with this ID, unless `mirror` has already
@@ -106,10 +106,10 @@ impl ReadModel {
         topic: &Arc<str>,
         topic_id: Option<TopicId>,
     ) -> Option<Arc<str>> {
-        let claims = TopicUsage {
+        let usage = TopicUsage {
             copy: topic_id.map_or(Seen::NOT_ASKED, Seen::Is),
-            ..self.topic_claims(mirror, topic)
+            ..self.topic_usage(mirror, topic)
         };
-        claims.stopped_by_deleted()
+        usage.stopped_by_deleted()
     }
 }
