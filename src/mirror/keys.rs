@@ -37,9 +37,8 @@ pub(crate) struct LaneKey {
 }
 
 impl LaneKey {
-    /// The lane for large batches of placeholder records, which fill offsets that have no record on
-    /// the source. They take a broker a long time, and the records of other topics must not wait
-    /// for them.
+    /// The lane for large batches of fillers. They take a broker a long time, and the records of
+    /// other topics must not wait for them.
     pub(crate) const fn for_fills(broker: BrokerId) -> Self {
         Self { broker, number: 3 }
     }

@@ -1,6 +1,6 @@
 //! Works out what it takes to mirror a topic again after a repair has deleted or truncated it on
-//! the destination: the offsets to copy, the permissions, and how many fillers (placeholder
-//! records) are needed before the source's log start offset. It sends no requests.
+//! the destination: the offsets to copy, the permissions, and how many fillers the lead-in needs.
+//! It sends no requests.
 
 use std::collections::BTreeMap;
 

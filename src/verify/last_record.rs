@@ -49,8 +49,7 @@ async fn last_record(mut reader: VisibleReader) -> Result<Option<Record>, ReadEr
     let mut undecided = None;
 
     while let Some(mut batch) = reader.next().await? {
-        // Fillers are skipped. These are the placeholder records that truemirror writes at offsets
-        // without a visible record, so the source may have a transaction marker or an aborted
+        // Fillers are skipped, because the source may have a transaction marker or an aborted
         // record there.
         let record = batch
             .records
