@@ -1,7 +1,6 @@
-//! The JSON response of `/api/v1/active`, which tells `truemirror follow` and other tools which of
-//! two mutually mirrored clusters the clients should use. `domain::failback::active` decides the
-//! answer. truemirror answers at both clusters' sites, and if the responses differ, the one with
-//! the higher *generation* is the newer one.
+//! The JSON response of `/api/v1/active`, which tells `truemirror follow` and other tools which
+//! cluster of a pair the clients should use. `domain::failback::active` decides the answer. Both
+//! sites answer, and if the responses differ, the one with the higher generation is the newer one.
 
 use serde::{Deserialize, Serialize};
 use truemirror_domain::failback::active::{Answer, State, Unknown};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 
-/// The applications of a mirror, and of the mirror in the opposite direction if there is one.
+/// The applications of a mirror, and of the reverse mirror if there is one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Applications {

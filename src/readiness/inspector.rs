@@ -1,7 +1,6 @@
-//! `Inspector` is the entry point for all reports on a mirror: its readiness for a switch or
-//! failover (the *verdict*), its applications, and whether `truemirror finish` can end the
-//! mirroring after a migration. Each report first reads facts from the clusters, and then applies
-//! pure rules to them.
+//! `Inspector` is the entry point for all reports on a mirror: its verdict, its applications, and
+//! whether `truemirror finish` can end its mirroring. Each report first reads facts from the
+//! clusters, and then applies pure rules to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,15 +36,14 @@ use crate::verdict::{Finding, Verdict};
 /// process stops waiting for the response.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Inspects one mirror, and the mirror in the opposite direction if the two form a pair.
+/// Inspects one mirror, and the reverse mirror if it is part of a pair.
 pub struct Inspector {
     setup: Arc<Setup>,
     connections: Connections,
 }
 
 impl Inspector {
-    /// `states` is truemirror's internal state topic on the destination, and `upstream` is the one
-    /// on the source.
+    /// `states` is the state topic on the destination, and `upstream` is the one on the source.
     pub fn new(
         config: &Config,
         mirror: &Mirror,

@@ -1,10 +1,10 @@
-//! Decides whether applications could move to the standby cluster. The result, the *verdict*, lists
-//! blockers and required actions, each with its remedy. `switch`, `stop`, `check`, `status`, the
-//! status page and a metric all show this same verdict. Computing it changes nothing.
+//! Decides whether applications could move to the standby cluster. The verdict lists blockers and
+//! required actions, each with its remedy. `switch`, `stop`, `check`, `status`, the status page and
+//! a metric all show this same verdict. Computing it changes nothing.
 //!
-//! The verdict compares both clusters directly. truemirror's internal state topics explain some
-//! differences, and record how long the others have lasted. So any process at either site, or a
-//! command without a running process, reaches the same verdict.
+//! The verdict compares both clusters directly. The state topics explain some differences, and
+//! record how long the others have lasted. So any process at either site, or a command without a
+//! running process, reaches the same verdict.
 //!
 //! ```text
 //! read    sends requests, and makes no finding   --> facts

@@ -1,6 +1,5 @@
 //! Extracts from a readiness report what matters for a failover of the selected topics: what may be
-//! lost, and whether the source is still reachable. A *stop* is the step of a failover that ends
-//! mirroring and makes the topics writable. This sends no requests.
+//! lost, and whether the source is still reachable. This sends no requests.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,6 @@
 //! The types of the readiness report, whose JSON is the output of `status --json` and
 //! `/api/v1/readiness`. A `Verdict` says whether one mirror is ready for a switch or failover, and
-//! lists its problems as `Finding`s, each with a severity and a remedy. A *pair* is two mirrors in
-//! opposite directions, one at each site, and has two verdicts.
+//! lists its problems as `Finding`s, each with a severity and a remedy. A pair has two verdicts.
 
 use std::collections::BTreeMap;
 
@@ -178,8 +177,7 @@ pub struct ClusterState {
     /// The rescue topics that the cluster has.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rescue_topics: Vec<String>,
-    /// The rescue topics, in which a repair saved the records that it removed, that truemirror's
-    /// state topic names but that the cluster no longer has. Only
+    /// The rescue topics that the state topic names but that the cluster no longer has. Only
     /// [`Depth::Contact`](crate::Depth::Contact) asks for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deleted_rescue_topics: Vec<String>,
@@ -290,7 +288,7 @@ impl From<Loss> for LossReport {
 #[serde(default)]
 pub struct Verdict {
     pub mirror: String,
-    /// The name of the mirror in the opposite direction, if this one is part of a pair.
+    /// The name of the reverse mirror, if this one is part of a pair.
     pub pair: Option<String>,
     /// False for the mirror at the other site of a pair.
     pub is_local: bool,

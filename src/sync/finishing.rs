@@ -1,10 +1,9 @@
-//! Carries out `truemirror finish`, which ends mirroring permanently at the end of a migration. A
-//! topic is *finished* once that command has been run for it.
+//! Carries out `truemirror finish`.
 //!
-//! With two mirrors in opposite directions, each site (a cluster and its truemirror processes) has
-//! its own state topic. This job copies the other site's list of finished topics into the local
-//! one, and stops mirroring a topic once both sites list it. It also handles finished topics that
-//! an operator resumes. It writes only to the state topic, and changes no topics or ACLs.
+//! In a pair, each site has its own state topic. This job copies the other site's list of finished
+//! topics into the local one, and stops mirroring a topic once both sites list it. It also handles
+//! finished topics that an operator resumes. It writes only to the state topic, and changes no
+//! topics or ACLs.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Implements `mirror.topics.start`, which skips old records. This job first stores the mirror's
 //! *beginning* in the state topic: the source's end offsets when the mirror first ran. For each
-//! destination topic it then writes a *note*, a state record with the offsets at which mirroring
-//! starts. A partition is not mirrored until its topic has that note. No records are copied here.
+//! destination topic it then writes a note with the offsets at which mirroring starts. A partition
+//! is not mirrored until its topic has that note. No records are copied here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -19,8 +19,7 @@ use truemirror_kafka::admin::permissions::Visibility;
 
 use super::situation::TopicNames;
 
-/// "Source" and "destination" are those of the inspected mirror. A *copy* is a partition on the
-/// destination.
+/// "Source" and "destination" are those of the inspected mirror.
 pub(crate) struct Details {
     /// For topic names that are missing from the source's metadata: whether truemirror may describe
     /// them.
@@ -28,7 +27,7 @@ pub(crate) struct Details {
     /// The selected group names that truemirror may not describe on the source.
     pub(crate) hidden_groups: Seen<Vec<Scope>>,
     /// The topics that look deleted on the source, but whose mirroring may have stopped or started
-    /// since the check took its snapshot of truemirror's state topic.
+    /// since the check took its snapshot of the state topic.
     pub(crate) outdated_topics: TopicNames,
     pub(crate) groups: BySide<Groups>,
     /// For each recent producer, the active topics of the cluster that it has written to.
@@ -97,9 +96,7 @@ const fn not_asked<K: Ord, V>() -> BySide<Readings<K, V>> {
     }
 }
 
-/// The content of a rescue topic, which holds the records that a repair removed from a diverged
-/// standby. `truemirror replay` sends them to the active cluster, and tracks its progress in a
-/// journal topic.
+/// The content of a rescue topic, and how far it has been replayed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RescuedRecords {
     pub(crate) count: i64,

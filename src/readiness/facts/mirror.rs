@@ -1,8 +1,7 @@
-//! `MirrorFacts` is the input of every readiness rule: what was read from both clusters and from
-//! truemirror's internal state topic on each, seen from one mirror. A *pair* has two mirrors in
-//! opposite directions, each running at the site of its destination. The same facts can therefore
-//! be viewed from this site's mirror or, reversed, from the other site's. This file has only
-//! accessors; the findings come from `rules`.
+//! `MirrorFacts` is the input of every readiness rule: what was read from both clusters and their
+//! state topics, seen from one mirror. In a pair, the same facts can be viewed from this site's
+//! mirror or, reversed, from the other site's. This file has only accessors; the findings come from
+//! `rules`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

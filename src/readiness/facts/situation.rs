@@ -1,6 +1,5 @@
 //! The basic facts with which every readiness check begins: the configuration, the topic metadata
-//! and truemirror's internal state topic of both clusters, and the cluster that each topic's
-//! clients use (its *active* cluster).
+//! and the state topic of both clusters, and each topic's active cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -80,8 +79,7 @@ pub(crate) struct Situation {
     pub(crate) conflicts: TopicNames,
 }
 
-/// Two mirrors in opposite directions, one at each site. The plans of both are derived from the
-/// same topic metadata.
+/// Both mirrors of a pair. Their plans are derived from the same topic metadata.
 pub(crate) struct Pair {
     pub(crate) local: PairedMirror,
     pub(crate) remote: PairedMirror,

@@ -61,9 +61,9 @@ pub enum Effort {
 #[derive(Debug)]
 pub struct LossMeter<'m> {
     pub mirror: &'m Arc<str>,
-    /// truemirror's internal state topic on the destination.
+    /// The state topic on the destination.
     pub states: &'m ReadModel,
-    /// The state topic on the source, if a mirror runs in the opposite direction.
+    /// The state topic on the source, if the mirror is part of a pair.
     pub pair_states: Option<&'m ReadModel>,
     pub clusters: BySide<&'m Cluster>,
     pub destination_listing: &'m Metadata,
@@ -377,8 +377,8 @@ impl LossMeter<'_> {
             .ok()
     }
 
-    /// Returns the offset up to which the partition was mirrored in the latest period of mirroring
-    /// (a *turn*), in either direction, according to the state topics.
+    /// Returns the offset up to which the partition was mirrored in the latest turn, in either
+    /// direction, according to the state topics.
     fn recorded_end(&self, pair: &LogPair) -> i64 {
         let destination_id = self.clusters.destination.cluster_id();
         let earlier = Earlier {

@@ -1,8 +1,6 @@
 //! Counts the source's records that the destination's copy is missing below its own end offset.
 //! Equal end offsets prove nothing, because a source can lose its tail and then accept other
 //! records at the same offsets. Records after the end of the copy are counted in `tail`.
-//!
-//! A *turn* is a period in which a topic is mirrored in one direction.
 
 use std::ops::Range;
 

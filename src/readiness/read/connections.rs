@@ -1,6 +1,5 @@
-//! The cluster clients from which a readiness check reads its facts, and the live views of
-//! truemirror's internal state topic on each cluster. The rules have no access to them, which keeps
-//! the rules pure.
+//! The cluster clients from which a readiness check reads its facts, and the live views of the
+//! state topic on each cluster. The rules have no access to them, which keeps the rules pure.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -55,8 +55,8 @@ pub(crate) struct DetailReader<'r> {
     /// The basic facts, without any details.
     facts: MirrorFacts<'r>,
     readers: Readers<'r>,
-    /// The live views of truemirror's state topic on both clusters. Unlike the snapshots in
-    /// `facts`, they have the newest state.
+    /// The live views of the state topic on both clusters. Unlike the snapshots in `facts`, they
+    /// have the newest state.
     live_states: BySide<ReadModel>,
     pairing: Option<&'r Pairing>,
 }

@@ -93,8 +93,8 @@ async fn own_offsets(
 }
 
 /// Returns, for each partition, the offset below which the source may have lost records while it
-/// was the standby. If truemirror's state topic does not have that offset, the source's current log
-/// start offset serves as an upper bound.
+/// was the standby. If the state topic does not have that offset, the source's current log start
+/// offset serves as an upper bound.
 async fn source_began_at(
     readers: &Readers<'_>,
     facts: &MirrorFacts<'_>,

@@ -1,6 +1,5 @@
-//! Finds out, for a readiness check, whether rescue topics still need a replay. A rescue topic
-//! holds the records that a repair removed from a diverged standby. `truemirror replay` sends them
-//! to the active cluster and tracks its progress in a *journal* topic, which is read here.
+//! Finds out, for a readiness check, whether rescue topics still need a replay. It reads the
+//! journal in which `truemirror replay` tracks its progress.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! The first step of every readiness report. It reads the metadata of both clusters, takes
-//! snapshots of truemirror's internal state topic on each, and determines which cluster is active
-//! for each topic. With a *pair* of mirrors in opposite directions, the *plan* of each mirror says
-//! which topics it replicates.
+//! snapshots of the state topic on each, and determines which cluster is active for each topic. In
+//! a pair, the plan of each mirror says which topics it replicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

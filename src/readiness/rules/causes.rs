@@ -1,9 +1,6 @@
 //! Determines why a single topic is not ready for a switch: for example, a partition has failed,
 //! the topic is paused, or it was deleted on the source. `topic_findings` turns the cause into a
 //! message.
-//!
-//! A topic's *state record* is its entry in truemirror's internal state topic. A *pair* is two
-//! mirrors in opposite directions, and its *plan* says which of them replicates each topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

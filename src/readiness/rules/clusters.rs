@@ -74,8 +74,8 @@ pub(crate) fn cluster_findings(facts: &MirrorFacts<'_>, verdict: &Verdict) -> Ve
     findings
 }
 
-/// Returns the finding for a cluster that has not responded. With two mirrors in opposite
-/// directions, only one of their two reports gets it.
+/// Returns the finding for a cluster that has not responded. In a pair, only one of the two reports
+/// gets it.
 fn unreachable_finding(
     facts: &MirrorFacts<'_>,
     cluster: &ClusterFacts,

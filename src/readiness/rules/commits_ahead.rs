@@ -1,7 +1,7 @@
 //! The readiness rule for consumer offsets that were synced ahead of the mirrored records. An
 //! application may have committed its input offsets while its output has not reached the
 //! destination yet, so it would skip that work after a failover. The offset sync job saves the
-//! names of the affected output topics in truemirror's state topic.
+//! names of the affected output topics in the state topic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

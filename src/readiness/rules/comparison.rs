@@ -148,8 +148,8 @@ fn partition_facts(
             has_backlog: observed.is_some_and(|observed| observed.age.is_none()),
         };
 
-        // These offsets from truemirror's state topic matter only if the destination's log starts
-        // or ends after the source's, so most partitions need no lookup.
+        // These offsets from the state topic matter only if the destination's log starts or ends
+        // after the source's, so most partitions need no lookup.
         if original
             .as_ref()
             .is_ok_and(|original| start > original.start || end > original.end)

@@ -1,5 +1,5 @@
-//! The last step of a readiness check. A pair has two mirrors, one per direction, and each gets its
-//! own report (its *verdict*). These rules need both verdicts, or apply to both.
+//! The last step of a readiness check. These rules need the verdicts of both mirrors of a pair, or
+//! apply to both.
 
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
@@ -12,7 +12,7 @@ const REMEDY: &str = "wait. If this persists, run this on the truemirror host: t
 
 /// Completes the verdicts of a pair. If it is uncertain in which direction a topic is mirrored, the
 /// potential data loss is unknown for both mirrors, although only one verdict has the finding.
-/// `unread` has the clusters whose internal state topic was not read to its end.
+/// `unread` has the clusters whose state topic was not read to its end.
 pub(crate) fn conclude(inspections: Vec<Inspection>, unread: &[Side]) -> Vec<Verdict> {
     let mut findings = inspections.iter().flat_map(|one| &one.verdict.findings);
     let uncertainty = if !unread.is_empty() {

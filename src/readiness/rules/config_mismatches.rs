@@ -1,6 +1,6 @@
-//! truemirror overrides some configs of a destination topic while it mirrors it. This is the
-//! readiness rule for those that a switch or failover could not restore to the source's values. It
-//! reports the mismatches saved in truemirror's state topic, with the commands that correct them.
+//! The readiness rule for the overridden configs that a switch or failover could not restore to the
+//! source's values. It reports the mismatches saved in the state topic, with the commands that
+//! correct them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

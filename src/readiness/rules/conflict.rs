@@ -1,6 +1,6 @@
-//! The readiness rule for a split brain (a *conflict*), where two clusters that mirror to each
-//! other have both become active for the same topic. To help the operator choose a cluster, it
-//! reports each site's last switch or failover, and how many records exist only on each cluster.
+//! The readiness rule for a conflict, in which both clusters are active for the same topic. To help
+//! the operator choose a cluster, it reports each site's last switch or failover, and how many
+//! records exist only on each cluster.
 
 use std::sync::Arc;
 

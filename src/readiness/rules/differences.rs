@@ -2,8 +2,8 @@
 //! into readiness findings. Differences of the same kind become one finding, with a severity, a
 //! message and a remedy.
 //!
-//! A difference is *noted* when it is saved in truemirror's state topic, and *lasting* once it has
-//! persisted beyond a grace period.
+//! A difference is *noted* when it is saved in the state topic, and *lasting* once it has persisted
+//! beyond a grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,5 @@
-//! The readiness rules for *early rescues*. To repair a diverged topic, truemirror removes the
-//! records that exist only on the standby, after saving them in a *rescue topic*. While a repair
-//! waits for an operator's approval, truemirror already copies these records, before retention can
-//! delete them. The findings say whether that copy is complete, going by truemirror's state topic
-//! alone.
+//! The readiness rules for early rescues. The findings say whether such a rescue is complete, going
+//! by the state topic alone.
 
 use std::sync::Arc;
 

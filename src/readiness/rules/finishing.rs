@@ -1,6 +1,5 @@
-//! The readiness rule for a `truemirror finish` (the permanent end of mirroring) that has been
-//! saved in truemirror's state topic but is not yet complete at both sites. Until it is, truemirror
-//! must keep running.
+//! The readiness rule for a `truemirror finish` that has been saved in the state topic but is not
+//! yet complete at both sites. Until it is, truemirror must keep running.
 
 use std::sync::Arc;
 

@@ -42,7 +42,7 @@ pub(crate) fn syncs_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> boo
         && facts.source.listing.is_known()
 }
 
-/// Returns the groups for which truemirror's state topic records a difference between the clusters.
+/// Returns the groups for which the state topic records a difference between the clusters.
 pub(crate) fn noted_groups(facts: &MirrorFacts<'_>) -> BTreeSet<Arc<str>> {
     let subjects = facts.states.differences(facts.mirror).into_keys();
     subjects

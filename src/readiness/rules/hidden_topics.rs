@@ -214,8 +214,8 @@ fn unanswered_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Fi
 /// Reports the names in `include` that match no topic. Such a name is harmless in itself, but it
 /// may be a typo for a topic that is then not mirrored.
 fn absent_finding(facts: &MirrorFacts<'_>, mut topics: Vec<Arc<str>>) -> Option<Finding> {
-    // A topic that exists on the destination or in truemirror's state topic has been mirrored
-    // before, and has its own finding.
+    // A topic that exists on the destination or in the state topic has been mirrored before, and
+    // has its own finding.
     topics.retain(|name| {
         facts.destination.lacks_topic(name) && facts.states.topic(facts.mirror, name).is_none()
     });

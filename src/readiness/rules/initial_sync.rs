@@ -1,6 +1,5 @@
 //! The readiness rule for topics whose initial sync is not complete. It is complete once the
-//! destination has reached the *first ends*, the end offsets that the source had when mirroring
-//! began.
+//! destination has reached the end offsets that the source had when mirroring began.
 
 use std::sync::Arc;
 

@@ -1,8 +1,6 @@
 //! The readiness rules for topics that are no longer mirrored because they were deleted on the
-//! source, deselected in the configuration, or ended with `truemirror finish` (*finished*). The
-//! destination keeps its copies, and one finding lists them with their *outlook*: when each
-//! expires, or why it is kept. A deletion or deselection that looks like a mistake gets its own
-//! finding.
+//! source, deselected in the configuration, or finished. One finding lists their copies, each with
+//! its outlook. A deletion or deselection that looks like a mistake gets its own finding.
 
 use std::sync::Arc;
 
@@ -164,8 +162,8 @@ impl KeptTopics {
     }
 
     /// Returns the command that deletes the `removable` topics. It is also `None` while the source
-    /// looks wiped, and while one of truemirror's state topics is not fully read, because the unread
-    /// part may record a failover to one of these copies.
+    /// looks wiped, and while one of the state topics is not fully read, because the unread part
+    /// may record a failover to one of these copies.
     fn cleanup_command(&self, facts: &MirrorFacts<'_>) -> Option<String> {
         if looks_wiped(facts) || !facts.situation.unread.is_empty() {
             return None;

@@ -1,7 +1,7 @@
-//! Finds the last switch or failover (a *command*) in truemirror's state topics, for the readiness
-//! report. Each site timestamps the commands that made its cluster active, and the clocks of the
-//! two sites are never compared. Instead, the command that counts is the last one at the site whose
-//! cluster is active.
+//! Finds the last switch or failover (a *command*) in the state topics, for the readiness report.
+//! Each site timestamps the commands that made its cluster active, and the clocks of the two sites
+//! are never compared. Instead, the command that counts is the last one at the site whose cluster
+//! is active.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,8 +41,7 @@ pub(crate) fn last_command(facts: &MirrorFacts<'_>) -> Option<LastCommand> {
     })
 }
 
-/// Returns the cluster that has clients, for two mirrors in opposite directions. If both clusters
-/// have some, it is the source.
+/// Returns the cluster that has clients, for a pair. If both clusters have some, it is the source.
 fn active_side(facts: &MirrorFacts<'_>) -> Option<Side> {
     if !facts.active_at_source.is_empty() || !facts.conflicts.is_empty() {
         return Some(Side::Source);

@@ -1,10 +1,8 @@
-//! The readiness rule for records that a forgotten producer wrote to the old cluster after a switch
-//! or failover, with the steps to copy them to the new one. `failover::source_watch` detects these
-//! records and saves the result in truemirror's state topic.
+//! The readiness rule for late writes, with the steps to copy them to the new cluster.
+//! `failover::source_watch` detects these records and saves the result in the state topic.
 //!
-//! The copying is done by a *reverse mirror*, from the new cluster to the old one. It finds that
-//! the logs have diverged and *repairs* the old cluster: it moves these records to a *rescue
-//! topic*, from which `truemirror replay` sends them to the new cluster.
+//! Those steps use a reverse mirror: it finds that the logs have diverged and repairs the old
+//! cluster, and a replay then sends the rescued records to the new one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The readiness rules for consumer groups that were left behind when a switch moved their topics
 //! from the source to the destination: they still have members on the source, or newer offsets
-//! there. Running the switch again syncs (*carries*) those offsets, and
-//! `domain::migration::late_offsets` decides which. A *pair* is two mirrors in opposite directions.
+//! there. Running the switch again syncs those offsets, and `domain::migration::late_offsets`
+//! decides which.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

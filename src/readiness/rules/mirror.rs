@@ -1,6 +1,6 @@
-//! Applies all readiness rules to one mirror, in order, and assembles its *verdict*: the findings,
-//! the state of both clusters and the potential data loss. If two mirrors in opposite directions
-//! form a *pair*, `conclusion` then applies the rules that concern both.
+//! Applies all readiness rules to one mirror, in order, and assembles its verdict: the findings,
+//! the state of both clusters and the potential data loss. In a pair, `conclusion` then applies the
+//! rules that concern both mirrors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -78,8 +78,8 @@ pub(crate) fn why_not_evaluated(facts: &MirrorFacts<'_>) -> Option<Unknown> {
     } else if other_source(facts).is_some() {
         Some(Unknown::OtherSource)
     } else {
-        // While the destination is unreachable, what was read from truemirror's state topic there
-        // may be stale.
+        // While the destination is unreachable, what was read from the state topic there may be
+        // stale.
         facts
             .destination
             .listing

@@ -1,7 +1,5 @@
-//! The readiness rules for records that were left on the source by a *stop*, the step of a failover
-//! or switch that ends mirroring and makes the destination topic writable. They also report a stop
-//! that is still in progress. The counts come from the result that the stop saved in truemirror's
-//! state topic.
+//! The readiness rules for records that a stop left on the source. They also report a stop that is
+//! still in progress. The counts come from the result that the stop saved in the state topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,9 +76,8 @@ pub(crate) fn missing_records_finding(facts: &MirrorFacts<'_>) -> Option<Finding
         kind_of_move(facts, topics.first()?).name()
     );
 
-    // If there is a mirror in the opposite direction, this finding clears once that mirror has
-    // compared the logs and saved any extra records. That does not apply if records are known to be
-    // missing.
+    // In a pair, this finding clears once the reverse mirror has compared the logs and saved any
+    // extra records. That does not apply if records are known to be missing.
     let remedy = if topics.iter().all(|topic| facts.conflicts.contains(topic)) {
         "resolve the conflict first; do not choose a cluster based on this message".to_owned()
     } else if facts.pairing.is_some() && !is_certain {

@@ -1,6 +1,6 @@
-//! The readiness rule for an orphaned write fence: an ACL that denies Write to all users, and that
-//! truemirror no longer tracks because its state was lost with a cluster. Such an ACL outlives its
-//! topic, and blocks producers of the next topic with that name.
+//! The readiness rule for an orphaned write fence, which truemirror no longer tracks because its
+//! state was lost with a cluster. Such an ACL outlives its topic, and blocks producers of the next
+//! topic with that name.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -24,8 +24,8 @@ const OLD_FENCES: Check = Check {
 };
 
 /// Returns the Deny ACLs on a cluster that truemirror tracks, and will remove on a switch or
-/// failover. `own_states` is truemirror's internal state topic on that cluster, and `other_states`
-/// the one on the other cluster.
+/// failover. `own_states` is the state topic on that cluster, and `other_states` the one on the
+/// other cluster.
 pub(crate) fn recorded_fences(
     own_states: Option<&ReadModel>,
     other_states: Option<&ReadModel>,

@@ -1,6 +1,6 @@
-//! The readiness rules for a pair (two mirrors in opposite directions) as a whole. They report that
-//! its two sites do not cooperate, that both clusters have active topics, or that `on_divergence`
-//! would leave the old cluster diverged after a failover.
+//! The readiness rules for a pair as a whole. They report that its two sites do not cooperate, that
+//! both clusters have active topics, or that `on_divergence` would leave the old cluster diverged
+//! after a failover.
 
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::recreate::OnDivergence;
@@ -25,8 +25,8 @@ pub(crate) fn pair_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     let is_not_started =
         link == Link::NeverRan && facts.source.members.value().is_none_or(Vec::is_empty);
     if !is_not_started && let Some((text, remedy)) = pairing.names.fault(link) {
-        // The other site records its failovers in truemirror's state topic on the source. While
-        // that topic is unreadable, the clients may have moved to the source unnoticed.
+        // The other site records its failovers in the state topic on the source. While that topic
+        // is unreadable, the clients may have moved to the source unnoticed.
         let may_have_moved = link == Link::Unreadable && !facts.leads();
         let severity = if may_have_moved {
             Blocker

@@ -1,7 +1,6 @@
 //! Counts a mirror's partitions by state (MIRRORING, FAILED and so on) for the readiness report.
-//! The states come from truemirror's internal state topic on the destination. With mirrors in both
-//! directions, both sites read that topic, so the active site can count them without asking a
-//! process at the standby.
+//! The states come from the state topic on the destination. In a pair, both sites read that topic,
+//! so the active site can count them without asking a process at the standby.
 
 use std::collections::BTreeSet;
 

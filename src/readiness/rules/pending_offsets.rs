@@ -1,6 +1,6 @@
 //! The readiness rule for consumer groups whose offsets on the destination have not been restored
-//! yet after a repair, which recreates or truncates a diverged topic. It needs only truemirror's
-//! state topic on the destination, so it also warns during a failover from an unreachable cluster.
+//! yet after a repair. It needs only the state topic on the destination, so it also warns during a
+//! failover from an unreachable cluster.
 
 use std::sync::Arc;
 

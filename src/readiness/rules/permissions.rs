@@ -1,8 +1,6 @@
 //! The readiness rules for applications that would lose access after a switch, because the
 //! destination is missing their ACLs or SCRAM credentials. `domain::failover::permissions` compares
 //! the ACLs; this file prepares its input and turns the result into findings.
-//!
-//! A *write fence* is a Deny ACL with which truemirror keeps producers off the standby cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //! mirror's patterns match such hidden topics, the source is asked about a few representative names
 //! (*probes*). This file chooses the names, and `hidden_topics` evaluates the responses.
 //!
-//! `mirror.topics.prefix` can put a *topic prefix* before the names of mirrored topics. truemirror
-//! then uses the prefixed names internally, even for topics on the source.
+//! With `mirror.topics.prefix`, truemirror uses the prefixed names internally, even for topics on
+//! the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

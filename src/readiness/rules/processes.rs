@@ -1,6 +1,6 @@
 //! The readiness rules for the truemirror processes of a mirror: none is running, or one cannot
-//! reach a broker or another process (a *broken path*). The facts come from the processes' consumer
-//! group, in which each member publishes an *offer* with its mirrors and broken paths.
+//! reach a broker or another process. The facts come from the processes' consumer group, in which
+//! each member publishes its mirrors and what it cannot reach.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ fn process_in_words(members: &[Identity], id: &str) -> String {
 }
 
 /// Explains why a switch or failover of the mirror could not complete now: one of its processes
-/// cannot reach the port of another (its *listener*). `None` if there is no such problem.
+/// cannot reach the listener of another. `None` if there is no such problem.
 pub fn blocked_stop(members: &[Identity], offers: &Offers, mirror: &str) -> Option<String> {
     let (from, to) = blocked_listeners(offers, mirror).next()?;
     Some(format!(
@@ -126,8 +126,8 @@ pub(crate) fn has_no_process(facts: &MirrorFacts<'_>) -> bool {
     }
 
     // The group could not be read, which is normal on a new cluster without a group coordinator.
-    // But a running process would have created truemirror's state topic and saved its mirror there,
-    // so look for that instead.
+    // But a running process would have created the state topic and saved its mirror there, so look
+    // for that instead.
     match &facts.situation.pair {
         Some(pair) if !facts.is_local => {
             facts.destination.listing.is_known() && pair.local.plan.link == Link::NeverRan

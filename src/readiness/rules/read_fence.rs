@@ -1,7 +1,5 @@
-//! The readiness rule for the *read fence*. When clients use one address for both clusters
-//! (`shared_address`), truemirror denies Read on the standby so that consumers reconnect to the
-//! active cluster. This reports the topics without that fence, whose consumers would stay behind
-//! after a switch.
+//! The readiness rule for the read fence of `shared_address`. It reports the topics without that
+//! fence, whose consumers would stay behind after a switch.
 
 use std::sync::Arc;
 

@@ -1,7 +1,5 @@
-//! The readiness rule for rescue topics that have not been replayed. A rescue topic holds the
-//! records that a repair removed from a diverged standby. The finding tells the operator to send
-//! them to the active cluster with `truemirror replay`, or warns if that would probably create
-//! duplicates.
+//! The readiness rule for rescue topics that have not been replayed. The finding tells the operator
+//! to replay them, or warns if that would probably create duplicates.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -43,7 +41,7 @@ struct RescueTopic {
 }
 
 /// True while a repair is still saving records in this rescue topic, according to `record`, the
-/// original topic's entry in truemirror's state topic. A replay must wait until that is complete.
+/// original topic's state record. A replay must wait until that is complete.
 fn is_being_written(rescue_topic: &str, record: &TopicValue) -> bool {
     record.recreating.is_some() && record.rescue_topic.as_deref() == Some(rescue_topic)
 }

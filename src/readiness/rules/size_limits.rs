@@ -1,7 +1,7 @@
 //! The readiness rule for topics whose `retention.bytes` was raised by a switch or failover. A
-//! mirrored log can be larger than its source, because placeholder records (*fillers*) keep its
-//! offsets identical, so the original limit could delete records too early. The rule tells the
-//! operator when the limit can be lowered again without losing records.
+//! mirrored log can be larger than its source, because of its fillers, so the original limit could
+//! delete records too early. The rule tells the operator when the limit can be lowered again
+//! without losing records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

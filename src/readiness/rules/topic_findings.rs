@@ -74,8 +74,8 @@ fn excluded_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Find
 }
 
 /// Returns a finding for the topics that only the other site's configuration selects, and for which
-/// neither of truemirror's state topics says which cluster is active. Only that site knows whether
-/// a switch would move them.
+/// neither of the state topics says which cluster is active. Only that site knows whether a switch
+/// would move them.
 pub(crate) fn selected_only_there(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Option<Finding> {
     if facts.is_local {
         return None;

@@ -1,9 +1,6 @@
 //! The first step of the readiness rules. For each source topic that the mirror selects or already
 //! replicates, it determines whether a switch would move it, and whether it has a problem. The
 //! other rules work from the resulting `TopicSurvey`.
-//!
-//! A topic's *state record* is its entry in truemirror's internal state topic. A *pair* is two
-//! mirrors in opposite directions, and its *plan* says which of them replicates each topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

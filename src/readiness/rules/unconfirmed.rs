@@ -1,6 +1,5 @@
-//! The readiness rule for *unconfirmed* offsets: records that were appended to the destination
-//! during leader elections, may be missing or shifted, and could not be compared with the source
-//! afterward. The process that mirrors a partition reports them.
+//! The readiness rule for unconfirmed offsets that could not be compared with the source afterward.
+//! The process that mirrors a partition reports them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

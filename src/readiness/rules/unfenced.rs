@@ -1,5 +1,5 @@
 //! The readiness rule for mirrored topics that applications can still write to on the standby,
-//! although `fence_standby` is set. It explains why the write fence (the Deny ACLs) is missing.
+//! although `fence_standby` is set. It explains why the write fence is missing.
 
 use std::sync::Arc;
 

@@ -39,9 +39,9 @@ pub(crate) enum WantedGroups {
     Named(BTreeSet<Arc<str>>),
 }
 
-/// Returns the groups to read. These are usually only the groups for which truemirror's state topic
-/// records a difference between the clusters. The periodic background check adds those that the
-/// offset sync has not found to be in sync.
+/// Returns the groups to read. These are usually only the groups for which the state topic records
+/// a difference between the clusters. The periodic background check adds those that the offset sync
+/// has not found to be in sync.
 pub(crate) fn wanted_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> WantedGroups {
     if !late_starts(facts, &survey.moving).is_empty() || !switched_topics(facts).is_empty() {
         return WantedGroups::All;

@@ -8,11 +8,10 @@
 //! does not exist, which the next round creates or delists. If mirroring is stopped for all topics
 //! of a mirror, it has failed over, and its ACLs stay as they are.
 //!
-//! Several mirrors into one destination can list (*claim*) the same ACL. The last one to delist it
-//! deletes it.
+//! Several mirrors into one destination can list the same ACL. The last one to delist it deletes
+//! it.
 //!
-//! A *fence* is a deny ACL that truemirror itself sets to keep clients off a standby cluster. It
-//! must never be synced.
+//! The ACLs of a fence must never be synced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -222,9 +221,8 @@ impl AclCopy {
         held_back.map_or(Ok(()), |report| Err(AclError::failed(report)))
     }
 
-    /// Returns the facts that decide which ACLs to sync if the mirror is part of a *pair*, two
-    /// mirrors in opposite directions. Returns `None` for a one-way mirror, or if the facts are
-    /// unknown.
+    /// Returns the facts that decide which ACLs to sync if the mirror is part of a pair. Returns
+    /// `None` for a one-way mirror, or if the facts are unknown.
     fn rules_of_pair(&self) -> Result<Option<PairedAcls>, AclError> {
         let Some(pairing) = self.context.states.pairing(&self.context.mirror) else {
             return Ok(None);

@@ -1,7 +1,6 @@
-//! Creates and removes *denials*, the ACLs that deny Write or Read on a topic, and waits until the
-//! brokers enforce the change. truemirror uses them to keep producers and consumers off a cluster
-//! that is not active. The caller chooses the ACLs and lists them in truemirror's state topic. All
-//! ACLs in one call must deny the same operation.
+//! Creates and removes the deny ACLs of fences, and waits until the brokers enforce the change. The
+//! caller chooses the ACLs and lists them in the state topic. All ACLs in one call must deny the
+//! same operation.
 
 use std::collections::BTreeSet;
 use std::slice::from_ref;

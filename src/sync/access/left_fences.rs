@@ -1,8 +1,7 @@
-//! Removes leftover write fences in a failover. A *switch* (a planned move of the clients) can
-//! leave a *write fence*, an ACL that denies Write to all users, on the old cluster. Normally the
-//! reverse mirror takes that ACL over by listing it in the topic's state record, and removes it
-//! when mirroring of the topic is stopped. This file handles a failover that sends the clients back
-//! before that has happened.
+//! Removes leftover write fences in a failover. A switch can leave an ACL that denies Write to all
+//! users on the old cluster. Normally the reverse mirror takes that ACL over by listing it in the
+//! topic's state record, and removes it when mirroring of the topic is stopped. This file handles a
+//! failover that sends the clients back before that has happened.
 //!
 //! Only the state records on the other cluster can tell a fence from an identical ACL of an
 //! administrator, and that cluster may be down. A failover must make its topics writable, so the

@@ -19,8 +19,8 @@ use crate::jobs::context::MirrorContext;
 /// How long the result of a superuser test stays valid. Brokers read `super.users` only at startup.
 const TEST_LIFETIME: Duration = Duration::from_secs(600);
 
-/// The maximum number of resources that the report names. The report is stored in truemirror's
-/// state topic for `status`, where there is room for only a few names.
+/// The maximum number of resources that the report names. The report is stored in the state topic
+/// for `status`, where there is room for only a few names.
 const NAMES_IN_COMMAND: usize = 3;
 
 #[derive(Default)]

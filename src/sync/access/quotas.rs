@@ -1,6 +1,6 @@
 //! The job that copies client quotas from the source to the destination. `domain::job_steps`
-//! decides which. If several mirrors share a destination, each stores its source's quotas in
-//! truemirror's state topic as *claims*, so that they do not lower each other's values.
+//! decides which. If several mirrors share a destination, each stores references to its source's
+//! quotas, so that they do not lower each other's values.
 //!
 //! The job runs once for each mirror, in the process that coordinates that mirror, while at least
 //! one topic is mirrored. After a failover the destination keeps its own quotas.

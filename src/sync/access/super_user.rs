@@ -7,9 +7,9 @@
 //! broker is asked to describe that group, and the ACL is then removed. Simpler requests come
 //! first, and may already rule out a superuser.
 //!
-//! truemirror's state topic lists the test ACL as the mirror's before it is created, and until
-//! after it is removed, as for synced ACLs. If this process crashes in between, the next one finds
-//! the ACL there and removes it.
+//! The state topic lists the test ACL as the mirror's before it is created, and until after it is
+//! removed, as for synced ACLs. If this process crashes in between, the next one finds the ACL
+//! there and removes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

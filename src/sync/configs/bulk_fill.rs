@@ -1,12 +1,9 @@
-//! A *bulk fill* copies a compacted log by writing placeholder records at the many offsets that
-//! compaction has emptied, and then has the log cleaner remove them. This job sets the topic
-//! configs that each stage of that needs, and restores the usual ones afterwards.
-//! `domain::topics::cleaning` chooses the values.
+//! The job that sets the topic configs that each stage of a bulk fill needs, and restores the usual
+//! ones afterwards. `domain::topics::cleaning` chooses the values.
 //!
-//! It runs in the process that coordinates the mirror, and reads the stage of each topic from
-//! truemirror's state topic. The processes that mirror the partitions see the result on the
-//! brokers. It works without the source, because ending the mirroring of a topic, as in a failover,
-//! depends on it.
+//! It runs in the process that coordinates the mirror, and reads the stage of each topic from the
+//! state topic. The processes that mirror the partitions see the result on the brokers. It works
+//! without the source, because the stop of a failover depends on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

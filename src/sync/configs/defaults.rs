@@ -1,5 +1,5 @@
 //! Reads the destination's broker defaults for topic configs. A mirrored topic's own overrides can
-//! hide them, so they are read from truemirror's state topic, which does not override retention.
+//! hide them, so they are read from the state topic, which does not override retention.
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
-//! While a topic is mirrored, some of its configs are overridden on the destination, such as
-//! retention. This file sends the *final changes* that undo the overrides. Before a planned switch
-//! to the destination it sends them with `validate_only`. Once mirroring of the topic has stopped,
-//! it applies them and reads them back. `domain::topics::restoration` chooses the changes.
+//! Sends the *final changes*, which undo the config overrides of a held topic. Before a switch it
+//! sends them with `validate_only`. Once mirroring of the topic has stopped, it applies them and
+//! reads them back. `domain::topics::restoration` chooses the changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -389,7 +388,7 @@ fn ignored_removals(
 }
 
 /// Collects the effective values and the broker defaults for a mirrored topic from its `configs`.
-/// The configs of truemirror's state topic supply defaults that the topic's overrides hide.
+/// The configs of the state topic supply defaults that the topic's overrides hide.
 pub fn destination_configs(configs: Configs, of_state_topic: &Configs) -> DestinationConfigs {
     DestinationConfigs {
         effective: effective(&configs),

@@ -1,12 +1,12 @@
 //! The job that syncs topic configs: the configs that are set on a mirrored source topic are set on
 //! the destination, and no others. The exception is configs such as retention, which `sync::topics`
-//! overrides on the destination while a topic is mirrored. A topic with these overrides is *held*.
-//! For an overridden config, this job only stores the value to restore when mirroring of the topic
-//! stops. `domain::topics::configs` chooses the changes.
+//! overrides on the destination while a topic is mirrored. For an overridden config, this job only
+//! stores the value to restore when mirroring of the topic stops. `domain::topics::configs` chooses
+//! the changes.
 //!
-//! It runs in the process that coordinates the mirror. Each run (a *round*) describes all mirrored
-//! topics on both clusters, a few hundred per request, and sends each difference once. A rejected
-//! config is logged once, and retried when the source's value changes, or after an hour.
+//! It runs in the process that coordinates the mirror. Each round describes all mirrored topics on
+//! both clusters, a few hundred per request, and sends each difference once. A rejected config is
+//! logged once, and retried when the source's value changes, or after an hour.
 //!
 //! Between rounds, the job checks only the retention of the destination topics, every few seconds,
 //! because the destination deletes records if someone changes it. In other processes, a round only

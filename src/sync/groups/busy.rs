@@ -1,7 +1,7 @@
 //! Tracks the *busy* consumer groups: those that have committed recently on the source. Offset sync
-//! reads all groups once per interval, and busy groups more often in between. Each such run is a
-//! *round*. This file says when the extra rounds are due, and how old the offsets on the
-//! destination may be. It sends no requests.
+//! reads all groups once per interval, and busy groups more often in between. This file says when
+//! the extra rounds are due, and how old the offsets on the destination may be. It sends no
+//! requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

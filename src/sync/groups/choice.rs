@@ -1,7 +1,7 @@
-//! Chooses the consumer offsets that one run of the offset sync (a *round*) commits on the
-//! destination, from the source offsets that differ. Each is clamped to the mirrored part of the
-//! log, and may be delayed until other topics have caught up. Groups with members on the
-//! destination are skipped. The caller commits the result.
+//! Chooses the consumer offsets that one round commits on the destination, from the source offsets
+//! that differ. Each is clamped to the mirrored part of the log, and may be delayed until other
+//! topics have caught up. Groups with members on the destination are skipped. The caller commits
+//! the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,11 +2,10 @@
 //! mirrored. Otherwise a failover could keep an application's progress but lose its output, and the
 //! application would skip work.
 //!
-//! After reading new consumer offsets, a run of the sync (a *round*) reads the source's log end
-//! offsets: the *marks*. A consumer offset may be committed once the destination's logs have
-//! reached its marks. After `mirror.groups.max_wait`, a lagging topic is *passed*: offsets no
-//! longer wait for it. `domain::groups::marks` explains why this is enough. The caller commits the
-//! offsets.
+//! After reading new consumer offsets, a round reads their marks. A consumer offset may be
+//! committed once the destination's logs have reached its marks. After `mirror.groups.max_wait`, a
+//! lagging topic is passed (`passed_topics`). `domain::groups::marks` explains why this is enough.
+//! The caller commits the offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

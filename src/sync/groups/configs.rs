@@ -1,8 +1,7 @@
 //! The job that copies group configs (Kafka 4.0 and later) from the source to the destination,
-//! while at least one topic is mirrored. Each mirror lists the keys that it has copied in
-//! truemirror's state topic, and thereby *claims* them. That way they can be removed later, and
-//! mirrors that share a destination do not undo each other's changes. `domain::job_steps` decides
-//! which keys change.
+//! while at least one topic is mirrored. Each mirror records a reference for each key that it has
+//! copied. That way the keys can be removed later, and mirrors that share a destination do not undo
+//! each other's changes. `domain::job_steps` decides which keys change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

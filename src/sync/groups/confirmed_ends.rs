@@ -1,8 +1,7 @@
 //! Finds the end offsets on the destination that consumer offset sync can trust. After a leader
-//! change, a Produce request that was still in flight can be *misplaced*: appended at a different
-//! offset than its records have on the source. The process that mirrors the partition detects this
-//! too, but offset sync can get there first, so it checks the end of the log itself. It changes no
-//! state.
+//! change, a Produce request that was still in flight can be appended at a different offset than
+//! its records have on the source. The process that mirrors the partition detects this too, but
+//! offset sync can get there first, so it checks the end of the log itself. It changes no state.
 //!
 //! Only the first request of a leader epoch can be misplaced, so each epoch is checked once.
 

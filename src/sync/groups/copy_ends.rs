@@ -1,7 +1,6 @@
 //! A consumer offset is synced only after the records written before it have been mirrored. This
-//! file reads the log positions for that: the source's log end offsets at the time the consumer
-//! offsets were read (the *marks*), and how far each partition has been mirrored to the destination
-//! (its *copy end*). `commit_wait` decides which offsets wait.
+//! file reads the log positions for that: the marks, and how far each partition has been mirrored
+//! to the destination (its *copy end*). `commit_wait` decides which offsets wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

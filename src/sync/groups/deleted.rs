@@ -1,7 +1,7 @@
-//! With two mirrors in opposite directions, deletes synced consumer offsets from the standby
-//! cluster once they disappear from the active one, for example because the group was deleted.
-//! Otherwise they would be synced back after the clusters swap roles. An offset is deleted only if
-//! this process has seen it on the source, and truemirror itself committed it on the destination.
+//! In a pair, deletes synced consumer offsets from the standby cluster once they disappear from the
+//! active one, for example because the group was deleted. Otherwise they would be synced back after
+//! the clusters swap roles. An offset is deleted only if this process has seen it on the source,
+//! and truemirror itself committed it on the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;

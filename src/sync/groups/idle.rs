@@ -1,6 +1,6 @@
 //! Reduces the load of consumer offset sync on the destination. A group is *idle* if its offsets
-//! were in sync and have not changed on the source since. Each run of the sync (a *round*) reads
-//! only some of the idle groups from the destination, in rotation. This file sends no requests.
+//! were in sync and have not changed on the source since. Each round reads only some of the idle
+//! groups from the destination, in rotation. This file sends no requests.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,10 +1,9 @@
 //! Corrects *inherited* consumer offsets: those that the destination has from before the direction
-//! of mirroring changed, or from before a *repair*, which truncates or recreates a diverged topic.
-//! It rewinds a group that consumed records which the log no longer has, and restores the offsets
-//! that Kafka deleted with a recreated topic.
+//! of mirroring changed, or from before a repair. It rewinds a group that consumed records which
+//! the log no longer has, and restores the offsets that Kafka deleted with a recreated topic.
 //!
-//! For each group and topic, truemirror keeps a state record in its state topic. The offsets that
-//! the group must be moved to are stored there as its *limits*.
+//! For each group and topic, truemirror keeps a state record. The offsets that the group must be
+//! moved to are stored there as its *limits*.
 //!
 //! It ignores the group filter and does not read the source, because any group on the destination
 //! could skip records.

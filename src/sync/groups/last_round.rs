@@ -1,7 +1,7 @@
-//! When a failover stops the mirroring of a topic, its consumer offsets are synced one
-//! final time before it becomes writable: the *last round*. This file has the channel through which
-//! that round is requested from the offset sync loop, and its timeouts. Requests that arrive
-//! together share one round, which `stop_round` runs.
+//! When a failover stops a topic, its consumer offsets are synced one final time before it becomes
+//! writable: the *last round*. This file has the channel through which that round is requested from
+//! the offset sync loop, and its timeouts. Requests that arrive together share one round, which
+//! `stop_round` runs.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! In a migration, topics move from the old cluster to the new one in several planned switches. A
-//! group that stays on the old cluster can keep consuming a topic that has already moved, and its
-//! offsets there are no longer synced. When a later switch moves that group's other topics, this
-//! file *carries* those offsets to the new cluster, up to the point where both logs are identical.
+//! In a migration, topics move from the old cluster to the new one in several switches. A group
+//! that stays on the old cluster can keep consuming a topic that has already moved, and its offsets
+//! there are no longer synced. When a later switch moves that group's other topics, this file syncs
+//! those offsets to the new cluster, up to the point where both logs are identical.
 //! `domain::migration::late_offsets` decides about each offset.
 
 use std::collections::{BTreeMap, BTreeSet};

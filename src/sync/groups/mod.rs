@@ -2,13 +2,12 @@
 //! consumer that moves there resumes where it left off. `domain::groups` decides which offset to
 //! commit. No record data is changed here.
 //!
-//! One loop per mirror runs in the process that coordinates the mirror. Each pass (a *round*) reads
-//! the offsets of the source's groups on both clusters, fifty groups per request. If they differ,
-//! the source's offset first waits until the records written before it are mirrored
-//! (`commit_wait`). It is then clamped to the destination's log and committed from outside the
-//! group, which brokers reject if the group has members. truemirror's state topic lists the offsets
-//! that it committed (`domain/groups/own_offsets.rs`). Groups that commit often get extra rounds
-//! (`busy`).
+//! One loop per mirror runs in the process that coordinates the mirror. Each round reads the
+//! offsets of the source's groups on both clusters, fifty groups per request. If they differ, the
+//! source's offset first waits until the records written before it are mirrored (`commit_wait`). It
+//! is then clamped to the destination's log and committed from outside the group, which brokers
+//! reject if the group has members. The state topic lists the offsets that it committed
+//! (`domain/groups/own_offsets.rs`). Groups that commit often get extra rounds (`busy`).
 
 mod busy;
 mod carry;

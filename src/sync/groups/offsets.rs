@@ -1,8 +1,8 @@
 //! Compares each group's committed offsets on the source and the destination, and tracks which
 //! offsets on the destination truemirror committed itself, as opposed to a consumer. From that it
-//! derives the offsets to commit. It also derives the *state records* to write beforehand: entries
-//! in truemirror's state topic that list those offsets, so that they are recognized after a
-//! restart. It sends no requests, and `domain::groups` has the rules for a single offset.
+//! derives the offsets to commit. It also derives the state records to write beforehand, which list
+//! those offsets, so that they are recognized after a restart. It sends no requests, and
+//! `domain::groups` has the rules for a single offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,7 @@
 //! Offset sync normally waits until the records written before an offset are mirrored. If a topic
 //! lags for too long, it is *passed*: offsets are synced without waiting for it, so a failover may
-//! lose an application's output there. This file keeps a *note*, a record in truemirror's state
-//! topic, for each such topic, so that `status` and `failover` can name it. `commit_wait` decides
-//! which topics these are.
+//! lose an application's output there. This file keeps a note for each such topic, so that `status`
+//! and `failover` can name it. `commit_wait` decides which topics these are.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! A cache of the records that a mirror keeps in truemirror's state topic about consumer groups,
-//! such as which offsets truemirror has committed. It is read at the start of each sync run (a
-//! *round*), and kept up to date with that round's writes. The caller chooses what to write.
+//! A cache of the state records that a mirror keeps about consumer groups, such as which offsets
+//! truemirror has committed. It is read at the start of each round, and kept up to date with that
+//! round's writes. The caller chooses what to write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! A switch or failover ends the mirroring of a set of topics, which is called a *stop*. This file
-//! distinguishes the topics of the stop in progress from topics that were stopped earlier, for the
+//! Distinguishes the topics of the stop in progress from topics that were stopped earlier, for the
 //! final sync of consumer offsets. It sends no requests.
 //!
 //! The topics of one stop get their final sync one after another. Offsets in an application's input

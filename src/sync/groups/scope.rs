@@ -82,8 +82,8 @@ impl Scope {
 pub(super) fn receives_records(partition: &PartitionValue) -> bool {
     match partition.state {
         PartitionState::Mirroring | PartitionState::EpochFencing => true,
-        // A compacted log can already be copied in this state, with placeholder records that the
-        // log cleaner removes later.
+        // A compacted log can already be copied in this state, with fillers that the log cleaner
+        // removes later.
         PartitionState::LogTruncation => partition.fill_stage.needs_cleaner(),
         _ => false,
     }

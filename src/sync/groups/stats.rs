@@ -1,5 +1,5 @@
-//! Collects the results of one run (a *round*) of consumer offset sync: counters for the log and
-//! the metrics, and the most serious error, which becomes the outcome of the round.
+//! Collects the results of one round of consumer offset sync: counters for the log and the metrics,
+//! and the most serious error, which becomes the outcome of the round.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;

@@ -1,6 +1,6 @@
-//! The *last round* of offset sync, which runs when mirroring of topics is stopped and before they
-//! become writable. It syncs the final consumer offsets if the source responds, and then makes sure
-//! that no synced group is left with an offset outside the log. It never waits for a dead source.
+//! Runs the last round of offset sync for stopped topics, before they become writable. It syncs the
+//! final consumer offsets if the source responds, and then makes sure that no synced group is left
+//! with an offset outside the log. It never waits for a dead source.
 
 use std::sync::Arc;
 use std::time::Duration;

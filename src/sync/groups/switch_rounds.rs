@@ -1,6 +1,5 @@
-//! The channel through which a planned switch, which moves applications to the destination, asks
-//! the offset sync loop to sync the consumer offsets of its topics immediately. The switch learns
-//! whether all of them were synced.
+//! The channel through which a switch asks the offset sync loop to sync the consumer offsets of its
+//! topics immediately. The switch learns whether all of them were synced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,7 @@
 //! The queues of source consumer offsets that cannot be synced yet. An offset waits until the
-//! destination has reached its *marks*: the source's log end offsets at the time it was read.
-//! Otherwise a failover could keep an application's progress but lose its output. The offset is
-//! then *cleared*, and may be committed. `domain::groups::marks` decides when the marks are
-//! reached. This file sends no requests.
+//! destination has reached its marks. Otherwise a failover could keep an application's progress but
+//! lose its output. The offset is then *cleared*, and may be committed. `domain::groups::marks`
+//! decides when the marks are reached. This file sends no requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Computes how stale the consumer offsets on the destination are, which is the amount of work that
-//! groups would repeat after a failover. The age grows between runs of the offset sync (*rounds*),
-//! and while rounds fail or hang.
+//! groups would repeat after a failover. The age grows between rounds of the offset sync, and while
+//! rounds fail or hang.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Tracks the outcomes of a mirror's periodic sync jobs, such as those for configs, consumer
-//! offsets and ACLs. Each run of a job (a *round*) updates the metrics and the status, and a
-//! failure is logged once instead of in every round. `periodic` and `rounds` run the jobs.
+//! offsets and ACLs. Each round updates the metrics and the status, and a failure is logged once
+//! instead of in every round. `periodic` and `rounds` run the jobs.
 
 pub(crate) mod commit_age;
 pub mod context;

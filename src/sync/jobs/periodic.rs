@@ -1,5 +1,5 @@
-//! The generic loops that run a mirror's periodic jobs until the mirror stops. After each run (a
-//! *round*), a job says how long to pause, and whether a change in the state topic should wake it.
+//! The generic loops that run a mirror's periodic jobs until the mirror stops. After each round, a
+//! job says how long to pause, and whether a change in the state topic should wake it.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The generic runner for sync jobs whose outcomes appear in the status and the metrics. It runs a
 //! job only in the process that coordinates the mirror, on a schedule or on request, and gives each
-//! run (a *round*) a deadline.
+//! round a deadline.
 
 use std::collections::BTreeMap;
 use std::sync::PoisonError;

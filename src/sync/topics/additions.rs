@@ -1,7 +1,7 @@
-//! When the mirroring of a topic is told to end (a *stop*), the source may have partitions that the
-//! destination does not have yet. The stop waits until they are created and being mirrored, so that
-//! their records are not lost. This file tracks those waits, and ends them.
-//! `domain::failover::additions` decides how long a stop may wait.
+//! When a topic is told to stop, the source may have partitions that the destination does not have
+//! yet. The stop waits until they are created and being mirrored, so that their records are not
+//! lost. This file tracks those waits, and ends them. `domain::failover::additions` decides how
+//! long a stop may wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use super::events::{Effect, Event, Listing};
 use super::table::TopicTable;
 use super::topic::Topic;
 
-/// The pause between two *listings*, Metadata requests for all topics, while a stop waits. Each
-/// process must see the new partitions on the destination.
+/// The pause between two listings while a stop waits. Each process must see the new partitions on
+/// the destination.
 pub(super) const LISTINGS: Duration = Duration::from_millis(500);
 
 /// A stop that waits for new partitions.

@@ -1,6 +1,6 @@
-//! Keeps a *note*, a record in truemirror's state topic, about a topic's compaction. The note is
-//! *open* while the topic is compacted. When compaction is turned off, it is *closed* with the
-//! offsets up to which the topic may have been compacted.
+//! Keeps a note about a topic's compaction. The note is *open* while the topic is compacted. When
+//! compaction is turned off, it is *closed* with the offsets up to which the topic may have been
+//! compacted.
 //!
 //! Each cluster compacts on its own, so the two logs can be missing different offsets even after
 //! `cleanup.policy` has changed. The note tells later log comparisons not to count that as

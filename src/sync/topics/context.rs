@@ -1,8 +1,6 @@
 //! Defines the `Context` that all code for creating, configuring and repairing a mirror's topics
-//! shares: both clusters, the settings, and accessors for truemirror's state topic. There each
-//! mirrored topic has one main *state record*, and may have *notes*, which are further records with
-//! one fact each. This file sends no requests about topics to the clusters; `requests` and
-//! `describe` do.
+//! shares: both clusters, the settings, and accessors for the state topic. This file sends no
+//! requests about topics to the clusters; `requests` and `describe` do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -79,8 +79,7 @@ pub(super) async fn prepare(
 }
 
 /// Creates a topic with its config overrides. The configs to restore later are first stored in the
-/// topic's *state record* in truemirror's state topic, because mirroring may be stopped before it
-/// ever begins.
+/// topic's state record, because mirroring may be stopped before it ever begins.
 ///
 /// If the topic was rejected before (`was_refused`), a `validate_only` request comes first.
 /// Otherwise every retry would write a state record and remove it again. The first attempt skips

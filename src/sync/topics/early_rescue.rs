@@ -1,8 +1,7 @@
-//! A *repair* removes the records that exist only on the destination from a diverged topic, after
-//! *rescuing* them: saving them to a separate rescue topic. It may wait a long time for approval,
-//! and retention could delete those records meanwhile. So an *early rescue* saves them during the
-//! wait, in repeated passes and up to a size limit. It never changes the topic itself, because its
-//! clients may still be using it legitimately.
+//! Runs early rescues. A repair may wait a long time for approval, and retention could meanwhile
+//! delete the records that exist only on the destination. So they are saved during the wait, in
+//! repeated passes and up to a size limit. An early rescue never changes the topic itself, because
+//! its clients may still be using it legitimately.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -116,8 +115,7 @@ impl<'p> RescuePass<'p> {
         }
 
         // Store the progress before the rescue topic is created. Without that state record,
-        // `truemirror replay`, which sends rescued records to the active cluster, would assume that
-        // the repair is complete.
+        // `truemirror replay` would assume that the repair is complete.
         self.record_progress().await?;
         let rescue = open_rescue(self.context, &self.subject, &self.rescue_topic).await?;
         let outcome = self.save(&rescue, unsaved).await;

@@ -1,7 +1,7 @@
-//! Cleans up after mirrored topics that no longer exist. It finds the records in truemirror's state
-//! topic (*state records*) whose topics are gone, removes the ACLs that the mirror created for
-//! those names, and marks the state records as *ended*, which frees the name for a new topic.
-//! `domain::topics::ending` decides when a topic counts as gone.
+//! Cleans up after mirrored topics that no longer exist. It finds the state records whose topics
+//! are gone, removes the ACLs that the mirror created for those names, and marks the state records
+//! as *ended*, which frees the name for a new topic. `domain::topics::ending` decides when a topic
+//! counts as gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

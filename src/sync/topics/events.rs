@@ -1,8 +1,6 @@
-//! The messages of the *reconciler*, the event loop that brings a mirror's destination topics into
-//! their desired state. It works in *rounds*, each of which begins by fetching the metadata of all
-//! topics on both clusters. An `Event` is the result of asynchronous work, such as that fetch or a
-//! step for one topic. An `Effect` is what a component asks the reconciler to do next. This file
-//! only defines types.
+//! The messages of the reconciler. An `Event` is the result of asynchronous work, such as a listing
+//! or a step for one topic. An `Effect` is what a component asks the reconciler to do next. This
+//! file only defines types.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,9 +64,7 @@ pub(super) enum Event {
     SourceStatesClosed,
 }
 
-/// The result of checking the destination topics (*copies*) whose source topics were deleted or
-/// recreated, or of replacing one. A replacement saves the records of an old copy and deletes it,
-/// so that the new source topic can be mirrored.
+/// The result of checking the kept copies, or of replacing one.
 #[derive(Debug, Default)]
 pub(super) struct CopyCheckResult {
     /// The topic whose replacement has ended; `None` for a check.

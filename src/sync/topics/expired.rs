@@ -1,10 +1,8 @@
-//! After a failover, the former active cluster can hold records that were never mirrored. It
-//! becomes the destination of the reverse mirror, which saves those records to a *rescue topic*
-//! before it removes them. If retention deletes them first, they are lost. This file stores the
-//! lost offsets in the state topic when the reverse mirror starts or repairs the topic, so that
-//! `status` can report the loss. `domain::failback::expired` computes them.
-//!
-//! A *turn* is a period during which the topic is mirrored in one direction.
+//! After a failover, the former active cluster can hold records that were never mirrored. The
+//! reverse mirror rescues them when it repairs that cluster. If retention deletes them first, they
+//! are lost. This file stores the lost offsets in the state topic when the reverse mirror starts or
+//! repairs the topic, so that `status` can report the loss. `domain::failback::expired` computes
+//! them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,7 +1,7 @@
-//! When applications were switched away from the destination, it may have been left with a *write
-//! fence*: an ACL that denies Write to all users. Before mirroring starts, this file takes it over,
-//! so that truemirror can write while clients still cannot. `domain::topics::write_fence` decides
-//! which principals to deny.
+//! When applications were switched away from the destination, it may have been left with a write
+//! fence that denies Write to all users. Before mirroring starts, this file takes it over, so that
+//! truemirror can write while clients still cannot. `domain::topics::write_fence` decides which
+//! principals to deny.
 //!
 //! If truemirror is a superuser, the ACL does not affect it, so it keeps the ACL as its own.
 //! Otherwise it replaces the ACL with deny ACLs for the named producers. These take effect first,

@@ -1,8 +1,6 @@
-//! *Holds* a destination topic: applies the config overrides under which brokers do not reject,
-//! change or delete mirrored records, such as unlimited retention. It stores the values to restore
-//! later in truemirror's state topic, and waits until every leader has the overrides. The process
-//! that coordinates the mirror does this, and other processes wait for it.
-//! `domain::topics::desired` chooses the overrides.
+//! Holds a destination topic. It stores the values to restore later in the state topic, and waits
+//! until every leader has the overrides. The process that coordinates the mirror does this, and
+//! other processes wait for it. `domain::topics::desired` chooses the overrides.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,16 +1,13 @@
-//! The event loop that reconciles a mirror's topics. It discovers them on the source, creates them
-//! or adds partitions on the destination, *holds* them (applies the config overrides that mirroring
-//! needs), and publishes each topic's state to the data path. `domain::topics::desired` chooses a
-//! topic's next step. No records are mirrored here.
+//! The *reconciler*, the event loop that reconciles a mirror's topics. It discovers them on the
+//! source, creates them or adds partitions on the destination, holds them, and publishes each
+//! topic's state to the data path. `domain::topics::desired` chooses a topic's next step. No
+//! records are mirrored here.
 //!
-//! A *round* fetches the topic metadata of both clusters, and a *check* reads truemirror's state
-//! topic. This file routes both to components that own their state and return effects. Work that
-//! needs requests runs as a *step* for one topic: `create`, `hold` or `recreate`. The steps
-//! `writable` and `restore` run for a set of stopped topics. After
-//! an error, the next round comes sooner.
-//!
-//! To *stop* a topic means to end its mirroring and make it writable on the destination, in a
-//! switch or failover.
+//! Each round fetches a *listing* from both clusters, the metadata of all their topics, and a
+//! *check* reads the state topic. This file routes both to components that own their state and
+//! return effects. Work that needs requests runs as a *step* for one topic: `create`, `hold` or
+//! `recreate`. The steps `writable` and `restore` run for a set of stopped topics. After an error,
+//! the next round comes sooner.
 
 mod additions;
 mod batches;
@@ -138,7 +135,7 @@ pub struct TopicsOptions {
     /// indefinitely.
     pub keep_deleted: Option<Duration>,
     /// The limit for a new destination log that must reach the source's log start offset: the
-    /// maximum number of offsets to fill with placeholder records.
+    /// maximum number of offsets to fill.
     pub prefix_limit: i64,
     /// The name of the state topic. The source has one too if it is the destination of other
     /// mirrors.

@@ -1,8 +1,7 @@
 //! Decides whether a repair may delete or truncate a diverged destination topic now. Records that
-//! exist only on the destination may need a *permit*: a stored approval to remove them, up to given
-//! offsets. This file finds the permit, counts the records that it does not cover, and asks the
-//! [gate](truemirror_domain::gate), which guards every action that destroys records. It neither
-//! removes nor rescues any.
+//! exist only on the destination may need a permit. This file finds the permit, counts the records
+//! that it does not cover, and asks the [gate](truemirror_domain::gate). It neither removes nor
+//! rescues any.
 
 use std::sync::Arc;
 
@@ -38,8 +37,8 @@ async fn current_plan(context: &Context, pairing: &Pairing) -> Result<Plan, Repa
     plan.map_err(|error| wait(error.to_string()))
 }
 
-/// Obtains the proof that the destination is the topic's standby, which means that its clients have
-/// been sent to the source. Truncating and deleting require this proof.
+/// Obtains the proof that the destination is the topic's standby. Truncating and deleting require
+/// this proof.
 pub(super) async fn prove_standby(
     context: &Context,
     topic: &Arc<str>,

@@ -1,7 +1,7 @@
 //! Repairs a diverged destination topic, by recreating it or by calling `truncate`. Only the
 //! process that coordinates the mirror does this. It first sets a *repair mark* in the topic's
-//! state record, which makes the processes that mirror its partitions (their *owners*) stop
-//! appending. `domain::failback::recreate` chooses each action. A topic is never deleted by name.
+//! state record, which makes the owners of its partitions stop appending.
+//! `domain::failback::recreate` chooses each action. A topic is never deleted by name.
 //!
 //! # Why a deletion is safe
 //!
@@ -10,7 +10,7 @@
 //! - `domain::gate` has allowed removing the records that exist only on the destination, and the
 //!   log end offsets have not moved since.
 //! - Both logs are compared again, and still differ. If so configured, the records that exist only
-//!   on the destination were saved to a *rescue topic* before that.
+//!   on the destination were saved to a rescue topic before that.
 //! - The state topic says where each consumer group resumes. `groups::inherited` commits those
 //!   offsets afterwards.
 //! - No transaction is open, and the destination is proved to be the topic's standby, so its

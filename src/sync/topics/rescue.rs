@@ -1,7 +1,7 @@
-//! Before a repair deletes or truncates a diverged destination topic, the records that exist only
-//! there are saved to a *rescue topic*. This file chooses that topic, records its name so that an
-//! interrupted rescue can resume, and turns errors into advice for operators. `truemirror_rescue`
-//! copies the records, and nothing is deleted here.
+//! Saves the records that exist only on the destination before a repair removes them. This file
+//! chooses the rescue topic, records its name so that an interrupted rescue can resume, and turns
+//! errors into advice for operators. `truemirror_rescue` copies the records, and nothing is deleted
+//! here.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -127,8 +127,7 @@ pub(super) async fn record_failover_offsets(
 }
 
 /// Chooses the rescue topic, and records its name. If it still fits, that is the topic of an
-/// interrupted rescue, or of an *early rescue*, which ran while the repair waited for approval.
-/// Otherwise it is a new one.
+/// interrupted rescue, or of an early rescue. Otherwise it is a new one.
 async fn choose_rescue_topic(
     context: &Context,
     subject: &Subject<'_>,

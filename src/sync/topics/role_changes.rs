@@ -1,7 +1,6 @@
 //! Some facts about the destination's logs can only be captured right after a switch or failover.
-//! This file writes them to the state topic, as small state records called *notes*. It also ends
-//! the *permit* of a repair, the stored approval to remove diverged records, once it is no longer
-//! needed. It changes no topics.
+//! This file writes them as notes. It also ends the permit of a repair once it is no longer needed.
+//! It changes no topics.
 //!
 //! - When the destination becomes active, it notes the log start offsets. The other cluster keeps
 //!   its records below them.

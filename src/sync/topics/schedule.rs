@@ -1,6 +1,6 @@
-//! The timers of the topic reconciler: when it next lists both clusters (a *round*), rereads the
-//! state topic (a *check*), and publishes the topics to the data path. This file only computes
-//! times; the reconciler does the waiting.
+//! The timers of the topic reconciler: when it next lists both clusters, checks the state topic,
+//! and publishes the topics to the data path. This file only computes times; the reconciler does
+//! the waiting.
 
 use std::time::Duration;
 

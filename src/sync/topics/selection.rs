@@ -1,7 +1,6 @@
 //! Decides from `mirror.topics` which topics this process reconciles. If a configuration reload
-//! deselects a topic and `on_unselected` is `"stop"`, it *stops* that topic as an operator would:
-//! mirroring ends, and the topic becomes writable on the destination. It works on metadata that the
-//! caller has fetched.
+//! deselects a topic and `on_unselected` is `"stop"`, it stops that topic as an operator would. It
+//! works on metadata that the caller has fetched.
 
 use std::sync::Arc;
 

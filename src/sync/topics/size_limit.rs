@@ -1,7 +1,6 @@
-//! A mirrored topic can be larger than its source, because of the placeholder records that keep
-//! offsets identical. A *stop* ends mirroring in a switch or failover, and restores the source's
-//! `retention.bytes`, which could then delete real records. This file measures the excess while the
-//! source is still available, and raises the limit at the stop if necessary.
+//! A mirrored topic can be larger than its source, because of its fillers. A stop restores the
+//! source's `retention.bytes`, which could then delete real records. This file measures the excess
+//! while the source is still available, and raises the limit at the stop if necessary.
 //! `domain::topics::size_limit` calculates the limit.
 
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! Follows truemirror's state topic on the source cluster, which exists if other mirrors write to
-//! that cluster. They may mirror the same topics in the other direction, so their state records are
+//! Follows the state topic on the source cluster, which exists if other mirrors write to that
+//! cluster. They may mirror the same topics in the other direction, so their state records are
 //! needed to prevent replication loops and to fail back. This file only reads.
 
 use std::sync::Arc;

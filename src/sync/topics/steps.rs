@@ -1,7 +1,6 @@
-//! Queues the *steps* of all topics, and limits how many run at once. A step creates a topic or
-//! adds partitions, applies its config overrides (a *hold*), restores its configs after a switch or
-//! failover has stopped its mirroring, or repairs it. Each kind has its own limit, so that slow
-//! creations do not delay the others. `topic` decides which step a topic needs.
+//! Queues the steps of all topics, and limits how many run at once. A step creates a topic or adds
+//! partitions, holds it, restores its configs after a stop, or repairs it. Each kind has its own
+//! limit, so that slow creations do not delay the others. `topic` decides which step a topic needs.
 
 use std::collections::VecDeque;
 use std::mem::take;

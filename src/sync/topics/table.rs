@@ -1,8 +1,7 @@
 //! The in-memory table of a mirror's topics, for the task that creates and configures them on the
-//! destination. It adds topics as they are found in the source's metadata or in truemirror's state
-//! topic, removes those that are no longer mirrored, and dispatches events to each. The state
-//! machine of a single topic is in `topic`. A *step* is asynchronous work for one topic, such as
-//! creating it.
+//! destination. It adds topics as they are found in the source's metadata or in the state topic,
+//! removes those that are no longer mirrored, and dispatches events to each. The state machine of a
+//! single topic is in `topic`.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,13 +1,13 @@
 //! Implements `on_divergence = "truncate"`: removes the tail of each destination log that the
-//! source does not have (its *surplus*). Kafka has no API for that, so truemirror briefly joins the
-//! cluster as a broker (a *takeover*). `domain::failback::recreate` decides when.
+//! source does not have, its `Surplus`. Kafka has no API for that, so this needs a takeover.
+//! `domain::failback::recreate` decides when.
 //!
 //! # Why a truncation is safe
 //!
 //! - The topic is marked for repair in the state topic, and every process that mirrors it has
 //!   recorded that it has stopped appending.
 //! - Each truncation offset comes from a comparison of both logs in the same pass. If so
-//!   configured, the records from that offset on were saved to a *rescue topic*.
+//!   configured, the records from that offset on were saved to a rescue topic.
 //! - No transaction coordinator will write a marker into the topic. The destination is proved to be
 //!   the topic's standby, so its clients use the other cluster.
 //! - `domain::gate` has allowed removing the records that exist only on the destination. The

@@ -1,13 +1,11 @@
-//! Reverses the direction of mirroring automatically in a *pair*, two mirrors in opposite
-//! directions. They take *turns*: only the one whose source is a topic's active cluster mirrors
-//! that topic. A mirror *claims* a turn by announcing it in the state topic, and starts if the
-//! other mirror still does not copy the topic. After a switch or failover,
+//! Reverses the direction of mirroring automatically in a pair. A mirror claims a turn, and starts
+//! if the other mirror still does not copy the topic. After a switch or failover,
 //! `domain::failback::planner` says for each topic whether this mirror should claim the turn, keep
 //! mirroring, stop mirroring or wait.
 //!
-//! This file carries out that plan in each round of the topic reconciler, which begins by listing
-//! the topics of both clusters. It selects the topics to reconcile, records claims in the state
-//! topic, and warns about topics that neither direction mirrors.
+//! This file carries out that plan in each round of the topic reconciler. It selects the topics to
+//! reconcile, records claims in the state topic, and warns about topics that neither direction
+//! mirrors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;

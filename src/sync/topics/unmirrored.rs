@@ -1,7 +1,7 @@
 //! Detects topics that are no longer mirrored, because the source has deleted or recreated them, or
-//! the configuration no longer selects them. Each gets a *note*, a state record with the cause, and
-//! its destination topic is kept. No topic counts as deleted while `wipes` says that the source
-//! looks wiped. `domain::topics::unmirrored` has the rules.
+//! the configuration no longer selects them. Each gets a note with the cause, and its destination
+//! topic is kept. No topic counts as deleted while `wipes` says that the source looks wiped.
+//! `domain::topics::unmirrored` has the rules.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,4 @@
-//! While the repair of a diverged topic waits for an operator's approval, retention could delete
-//! the records that exist only on the destination. An *early rescue* saves them in repeated passes.
-//! This file schedules those passes, and cancels one when the operator decides. `early_rescue`
+//! Schedules the passes of early rescues, and cancels one when the operator decides. `early_rescue`
 //! reads and saves the records.
 
 use std::collections::BTreeMap;

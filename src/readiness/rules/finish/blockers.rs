@@ -1,7 +1,6 @@
-//! The checks that apply only to `truemirror finish`, which permanently ends mirroring after a
-//! migration. It is blocked, for example, while an older truemirror version is running or a topic
-//! is not writable on its active cluster. It is also blocked while records that a repair saved from
-//! a diverged standby have not been sent to the active cluster.
+//! The checks that apply only to `truemirror finish`. It is blocked, for example, while an older
+//! truemirror version is running or a topic is not writable on its active cluster. It is also
+//! blocked while a rescue topic has not been replayed.
 
 use std::sync::Arc;
 
@@ -98,9 +97,9 @@ fn older_version(facts: &MirrorFacts<'_>, side: Side) -> Option<Finding> {
     ))
 }
 
-/// Returns a blocker if the ACLs of an unreachable cluster could not be checked for truemirror's
-/// own denial of Write (the *write fence*). A missing permission does not block: if truemirror may
-/// not read ACLs, it cannot have created the fence either.
+/// Returns a blocker if the ACLs of an unreachable cluster could not be checked for the write
+/// fence. A missing permission does not block: if truemirror may not read ACLs, it cannot have
+/// created the fence either.
 fn unread_acls(facts: &MirrorFacts<'_>, side: Side, due: &Finished) -> Option<Finding> {
     let active = facts.cluster(side);
     let Seen::Unknown(cause @ Unread::Unreachable(_)) = &active.access else {

@@ -2,8 +2,8 @@
 //! mirroring after a migration. The script removes the topics, groups and ACLs that truemirror has
 //! left on both clusters. Nothing is removed here.
 //!
-//! The order matters. A process without its internal state topic would start mirroring again, so
-//! the processes are stopped first, and the ACLs that they need are removed last.
+//! The order matters. A process without its state topic would start mirroring again, so the
+//! processes are stopped first, and the ACLs that they need are removed last.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

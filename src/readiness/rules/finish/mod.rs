@@ -1,9 +1,6 @@
-//! Builds the report for `truemirror finish`, which permanently ends mirroring after a migration:
-//! which cluster keeps each topic, what blocks the command, and what is left to clean up. These
-//! rules only evaluate the command; the server carries it out.
-//!
-//! A *verdict* is the regular readiness report of one mirror, and a *pair* is two mirrors in
-//! opposite directions.
+//! Builds the report for `truemirror finish`: which cluster keeps each topic, what blocks the
+//! command, and what is left to clean up. These rules only evaluate the command; the server carries
+//! it out.
 
 mod blockers;
 mod left_topics;

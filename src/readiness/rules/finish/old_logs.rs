@@ -1,6 +1,5 @@
-//! Checks one last time for *late writes*, records that a forgotten producer wrote to the old
-//! cluster after a switch or failover. truemirror monitors the old cluster for them (the *watch*),
-//! but only once per refresh interval, and `truemirror finish` ends that monitoring.
+//! Checks one last time for late writes. truemirror monitors the old cluster for them, but only
+//! once per refresh interval, and `truemirror finish` ends that monitoring.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,8 +46,8 @@ pub(crate) fn unread_old_logs(
 pub(crate) fn old_log_findings(facts: &MirrorFacts<'_>, due: &Finished) -> Vec<Finding> {
     let mut findings = Vec::from_iter(unread_finding(facts, due));
 
-    // With a mirror in the opposite direction, the old cluster's logs grow anyway because that
-    // mirror appends to them. Its own readiness report names any other producer.
+    // In a pair, the old cluster's logs grow anyway because the reverse mirror appends to them. Its
+    // own readiness report names any other producer.
     if facts.pairing.is_some() {
         return findings;
     }

@@ -1,7 +1,6 @@
 //! Counts the records in rescue topics that applications may still need, so that
-//! `truemirror finish` neither completes nor suggests deleting them too early. A rescue topic holds
-//! the records that a repair removed from a diverged standby. It does not matter which mirror saved
-//! them.
+//! `truemirror finish` neither completes nor suggests deleting them too early. It does not matter
+//! which mirror saved them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,9 +15,8 @@ use crate::rules::rescue_topics::RescuedTopics;
 
 /// The rescue topics on one cluster.
 pub(crate) struct NeededRecords {
-    /// For each rescue topic, the number of records that have neither been sent to the active
-    /// cluster with `truemirror replay` nor been dismissed by an operator; `None` if that is
-    /// unknown.
+    /// For each rescue topic, the number of records that have neither been replayed nor been
+    /// dismissed by an operator; `None` if that is unknown.
     pub(crate) by_rescue_topic: BTreeMap<Arc<str>, Option<u64>>,
 }
 

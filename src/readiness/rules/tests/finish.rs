@@ -1,6 +1,5 @@
-//! Tests for the blockers and warnings of `truemirror finish`, which ends mirroring after a
-//! migration. Each case changes the facts (the `Scene`) of a switched topic, and lists the expected
-//! findings as "severity code".
+//! Tests for the blockers and warnings of `truemirror finish`. Each case changes the facts of a
+//! switched topic, and lists the expected findings as "severity code".
 #![cfg(test)]
 
 use std::collections::BTreeSet;

@@ -1,6 +1,5 @@
-//! Tests for the readiness rules about consumer groups. Each case changes the facts (the `Scene`)
-//! of a mirror whose group `billing` consumes `orders`, and lists the expected findings as
-//! "severity code".
+//! Tests for the readiness rules about consumer groups. Each case changes the facts of a mirror
+//! whose group `billing` consumes `orders`, and lists the expected findings as "severity code".
 #![cfg(test)]
 
 use truemirror_config::Scope;

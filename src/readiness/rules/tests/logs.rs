@@ -1,6 +1,5 @@
 //! Tests for the readiness rules about the topics, logs and clusters of a running mirror. Each case
-//! changes the facts (the `Scene`) of a healthy mirror, and lists the expected findings as
-//! "severity code".
+//! changes the facts of a healthy mirror, and lists the expected findings as "severity code".
 #![cfg(test)]
 
 use std::collections::BTreeMap;

@@ -1,6 +1,5 @@
 //! Tests for the readiness rules about topics that a switch or failover has moved. Each case
-//! changes the facts (the `Scene`) of a switched topic, and lists the expected findings as
-//! "severity code".
+//! changes the facts of a switched topic, and lists the expected findings as "severity code".
 #![cfg(test)]
 
 use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;

@@ -1,6 +1,6 @@
 //! Tests for the readiness rules about a restricted destination, where the ACL sync fails or the
-//! limits are lower. Each case changes the facts (the `Scene`) of a healthy mirror, and lists the
-//! expected findings as "severity code".
+//! limits are lower. Each case changes the facts of a healthy mirror, and lists the expected
+//! findings as "severity code".
 #![cfg(test)]
 
 use truemirror_domain::access::authorizer::{Decision, Settings};

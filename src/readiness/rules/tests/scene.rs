@@ -1,6 +1,5 @@
 //! The fixture for the tests of the readiness rules. A `Scene` holds the facts of a healthy one-way
-//! mirror from `east` to `west`, which a test modifies before it applies the rules. A `Note` is an
-//! entry in truemirror's internal state topic.
+//! mirror from `east` to `west`, which a test modifies before it applies the rules.
 #![cfg(test)]
 
 use std::collections::BTreeMap;

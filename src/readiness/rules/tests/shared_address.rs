@@ -1,6 +1,6 @@
 //! Tests for the readiness rules about `shared_address`, where clients follow a switch through a
-//! single bootstrap address. Each case changes the facts (the `Scene`) of a healthy mirror, and
-//! lists the expected findings as "severity code".
+//! single bootstrap address. Each case changes the facts of a healthy mirror, and lists the
+//! expected findings as "severity code".
 #![cfg(test)]
 
 use truemirror_domain::side::Side::Destination;

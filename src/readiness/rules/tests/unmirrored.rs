@@ -1,6 +1,6 @@
 //! Tests for the readiness rules about topics that were deleted or recreated on the source, and
-//! about standby topics without the ACLs that deny writes (the *write fence*). Each case changes
-//! the facts (the `Scene`) of a healthy mirror, and lists the expected findings as "severity code".
+//! about standby topics without a write fence. Each case changes the facts of a healthy mirror, and
+//! lists the expected findings as "severity code".
 #![cfg(test)]
 
 use truemirror_domain::access::authorizer::example_rules;

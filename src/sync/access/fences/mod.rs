@@ -1,10 +1,9 @@
-//! Keeps the *fences* of the standby: the ACLs that deny applications Write or Read on its mirrored
-//! topics. `domain::topics::fence` describes their kinds, and decides which ACLs change.
+//! Keeps the fences of the standby. `domain::topics::fence` describes their kinds, and decides
+//! which ACLs change.
 //!
 //! One job, in the process that coordinates the mirror, creates the fences and keeps them up to
-//! date. When a switch or failover *stops* a topic to make it writable, `sync::topics` removes its
-//! fences, which needs only this cluster. A fence that a switch has left here is first taken over in
-//! `sync/topics/hand_over.rs`.
+//! date. When a topic is stopped, `sync::topics` removes its fences, which needs only this cluster.
+//! A fence that a switch has left here is first taken over in `sync/topics/hand_over.rs`.
 
 mod keeper;
 mod standby;

@@ -1,7 +1,6 @@
-//! Decides which destination topics may be *fenced*, that is, get ACLs that deny clients access.
-//! Fencing requires a `Standby` value, which proves that the destination is not the topic's active
-//! cluster. This file obtains these proofs. If two mirrors run in opposite directions, either
-//! cluster can be active, and only `domain::failback::planner` can issue them.
+//! Decides which destination topics may be fenced. Fencing requires a `Standby` value, which proves
+//! that the destination is not the topic's active cluster. This file obtains these proofs. In a
+//! pair, either cluster can be active, and only `domain::failback::planner` can issue them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,8 +11,7 @@ use crate::access::acl_error::AclError;
 use crate::jobs::context::MirrorContext;
 
 /// Returns those of `topics` that may be fenced now, each with its proof. Returns a retriable error
-/// while truemirror's state topic on the source, or the configs of a destination topic, have not
-/// been read.
+/// while the state topic on the source, or the configs of a destination topic, have not been read.
 pub(super) async fn standbys(
     context: &MirrorContext,
     topics: BTreeSet<Arc<str>>,

@@ -1,9 +1,9 @@
 //! Syncs consumer offsets backwards when both clusters are active and mirror each other's topics
-//! under a prefix. A group may consume a mirrored topic (the *copy*) on this mirror's source. Its
-//! offsets are then *carried* to the *original* topic on the destination, so that the group can
-//! move there. `domain::groups::carried` translates each offset.
+//! under a prefix. A group may consume a copy on this mirror's source. Its offsets are then
+//! *carried* to the original on the destination, so that the group can move there.
+//! `domain::groups::carried` translates each offset.
 //!
-//! The opposite mirror created the copy. It writes a *state record* to the source's state topic for
+//! The opposite mirror created the copy. It writes a state record to the source's state topic for
 //! every offset that it commits there. This mirror neither syncs nor carries those offsets, so an
 //! offset never returns to the cluster that it came from.
 

@@ -1,7 +1,6 @@
-//! When both clusters are active, consumer offsets are synced from a mirrored topic on the source
-//! (the *copy*) back to its *original* on the destination. This file finds the original of each
-//! copy, and checks that an offset refers to the same record in both. It neither reads nor commits
-//! consumer offsets.
+//! When both clusters are active, consumer offsets are synced from a copy on the source back to its
+//! original on the destination. This file finds the original of each copy, and checks that an
+//! offset refers to the same record in both. It neither reads nor commits consumer offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! One run (a *round*) of consumer offset sync. It reads the committed offsets on both clusters,
-//! lets `choice` pick the ones to commit, lists them in *state records* in truemirror's state
-//! topic, and then commits them on the destination. A `Scope` says which groups and topics the
-//! round covers. Retrying a failed round is up to the caller.
+//! One round of consumer offset sync. It reads the committed offsets on both clusters, lets
+//! `choice` pick the ones to commit, lists them in state records, and then commits them on the
+//! destination. A `Scope` says which groups and topics the round covers. Retrying a failed round is
+//! up to the caller.
 
 mod source_offsets;
 

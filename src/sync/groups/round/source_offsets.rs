@@ -1,5 +1,5 @@
-//! The first step of each offset sync run (a *round*): reads the offsets that the source's consumer
-//! groups have committed for the mirrored partitions.
+//! The first step of each round of offset sync: reads the offsets that the source's consumer groups
+//! have committed for the mirrored partitions.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;

@@ -1,7 +1,5 @@
-//! When a source topic is deleted or recreated, its *copy* on the destination is kept for
-//! `keep_deleted`. This file checks each such copy: it reads its contents, works out its *outlook*
-//! (it expires, is replaced by the new topic, or is kept for a reason), and stores that in the
-//! state topic. It deletes the copies that have expired.
+//! Checks each kept copy: reads its contents, works out its outlook, and stores that in the state
+//! topic. It deletes the copies that have expired.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
-//! When a source topic is deleted or recreated, its copy on the destination is kept for a while.
-//! Before that copy may be removed, this file reads it once, to find its size and any records that
-//! the active cluster never had. The original is gone, so only a batch's producer ID tells whether
+//! Reads a kept copy once before it may be removed, to find its size and any records that the
+//! active cluster never had. The original is gone, so only a batch's producer ID tells whether
 //! truemirror or a client wrote it.
 
 use std::ops::Range;

@@ -1,11 +1,9 @@
-//! Applies `mirror.policy.keep_deleted`. When a source topic is deleted or recreated, its *copy* on
-//! the destination is kept until it expires, or is replaced by the new topic. This file schedules
-//! the checks of these copies. `domain::topics::kept_copy` decides what becomes of each.
+//! Applies `mirror.policy.keep_deleted`. This file schedules the checks of the kept copies.
+//! `domain::topics::kept_copy` decides what becomes of each.
 //!
 //! # Why a removal is safe
 //!
-//! - The state topic has a *note*, a record which says that the topic is no longer mirrored. So no
-//!   process appends to the copy.
+//! - A note says that the topic is no longer mirrored. So no process appends to the copy.
 //! - The whole copy has been read, so any records that clients wrote only to the copy are known. A
 //!   copy with such records waits for an operator, and so does one whose topic may have been deleted
 //!   by mistake. A replacement first saves all records to other topics.

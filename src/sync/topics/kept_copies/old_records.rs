@@ -1,7 +1,7 @@
-//! When a source topic is recreated, the records of its old destination topic are saved to a
-//! separate topic, a *rescue topic*, before the old topic is deleted. This file deletes those
-//! rescue topics once `keep_deleted` has passed, unless a group is reading them or a client has
-//! written to them. No other rescue topic expires.
+//! When a source topic is recreated, the records of its kept copy are saved to a rescue topic
+//! before the copy is deleted. This file deletes those rescue topics once `keep_deleted` has
+//! passed, unless a group is reading them or a client has written to them. No other rescue topic
+//! expires.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

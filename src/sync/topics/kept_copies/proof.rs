@@ -1,7 +1,6 @@
-//! The last step before truemirror deletes the destination's copy of a topic that was deleted or
-//! recreated on the source. It rereads the facts that make the deletion safe: who consumes the
-//! copy, which topics the source has, and which cluster is active. It then deletes the topic by ID,
-//! so that a newer topic of the same name cannot be hit.
+//! The last step before truemirror deletes a kept copy. It rereads the facts that make the deletion
+//! safe: who consumes the copy, which topics the source has, and which cluster is active. It then
+//! deletes the topic by ID, so that a newer topic of the same name cannot be hit.
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Makes room on the destination for a topic that was recreated on the source: saves the records of
-//! the old destination topic (the *copy*) to separate *rescue topics*, and deletes it. Kafka
-//! deletes its consumer offsets with it, so they never apply to the new topic.
+//! its kept copy to rescue topics, and deletes it. Kafka deletes its consumer offsets with it, so
+//! they never apply to the new topic.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! The events of one mirrored topic's state machine, and `Topic::on`, the only function through
-//! which they change it. It only dispatches to the handlers in this folder. To *hold* a topic means
-//! to apply the config overrides that mirroring needs, and a *step* is asynchronous work for the
-//! topic, such as creating it.
+//! which they change it. It only dispatches to the handlers in this folder.
 
 use std::sync::Arc;
 

@@ -1,9 +1,6 @@
 //! Updates a mirrored topic's state from the metadata of both clusters. It detects by topic ID that
-//! the source topic (the *original*) or the destination topic (the *copy*) was deleted or
-//! recreated. Otherwise it chooses the next step: create the copy, add partitions, or *hold* it,
-//! which means applying the config overrides for mirroring. Steps are only queued here.
-//!
-//! A topic is *stopped* when a switch or failover has ended its mirroring.
+//! the original or the copy was deleted or recreated. Otherwise it chooses the next step: create
+//! the copy, add partitions, or hold it. Steps are only queued here.
 
 use std::sync::Arc;
 

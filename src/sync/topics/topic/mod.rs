@@ -1,11 +1,9 @@
 //! The reconciler's state machine for one mirrored topic. Its *gate* tells the data path whether
-//! records may be mirrored: only once the topic is *held*, which means that its config overrides
-//! are in place, and not while it has failed.
+//! records may be mirrored: only once the topic is held, and not while it has failed.
 //!
 //! Only [`Topic::on`] changes the state: through `listing` after the metadata of both clusters was
-//! fetched, `records` after a change in the state topic, and `results` after a *step*, which is
-//! asynchronous work such as creating the topic. This file has the transitions that they share. It
-//! only queues steps, and sends no requests.
+//! fetched, `records` after a change in the state topic, and `results` after a step. This file has
+//! the transitions that they share. It only queues steps, and sends no requests.
 
 mod absence;
 mod event;

@@ -1,6 +1,6 @@
-//! The lifecycle phases of a mirrored topic in the reconciler: whether its destination topic (its
-//! *copy*) is usable, and whether a *step* such as creating it is queued or running. It also has
-//! what a topic remembers from earlier listings and state records, in order to detect changes.
+//! The lifecycle phases of a mirrored topic in the reconciler: whether its copy is usable, and
+//! whether a step is queued or running. It also has what a topic remembers from earlier listings
+//! and state records, in order to detect changes.
 
 /// ```text
 ///                  no step      a step waits or runs

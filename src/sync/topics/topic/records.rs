@@ -1,8 +1,7 @@
 //! Updates a mirrored topic's state from the state topic. That shows, for example, that another
 //! process has compared or recreated the topic, that an operator has started or recovered it, or
-//! that it was *stopped*: a switch or failover has ended its mirroring. This file then queues the
-//! step that follows: a repair, a *hold* (applying the config overrides for mirroring), or
-//! restoring the configs. It writes no state records.
+//! that it was stopped. This file then queues the step that follows: a repair, a hold, or restoring
+//! the configs. It writes no state records.
 
 use truemirror_domain::failback::recreate::{OnDivergence, Repair, divergence};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};

@@ -1,6 +1,4 @@
-//! Updates a mirrored topic's state when one of its *steps* starts or ends. A step creates the
-//! topic, *holds* it (applies the config overrides for mirroring), restores its configs, or repairs
-//! it. `steps` runs them.
+//! Updates a mirrored topic's state when one of its steps starts or ends. `steps` runs them.
 
 use std::sync::Arc;
 use std::time::Duration;
