@@ -97,15 +97,15 @@ fn has_yet_to_move(facts: &MirrorFacts<'_>, group: &LateGroup<'_>) -> bool {
     // Once a group has moved, the mirror in the opposite direction syncs its offsets back to the
     // old cluster, with a delay. A synced offset that trails the new cluster's therefore means that
     // the group has moved.
-    let trails_new_cluster = |(name, on_old): (TopicPartition, i64)| {
+    let trails_new_cluster = |(name, old_offset): (TopicPartition, i64)| {
         let is_synced_back =
             facts
                 .pairing
                 .zip(facts.pair_states)
                 .is_some_and(|(pairing, states)| {
-                    states.is_own_offset(&pairing.names.pair, group.name, &name, on_old)
+                    states.is_own_offset(&pairing.names.pair, group.name, &name, old_offset)
                 });
-        is_synced_back && new.offset(&name) > Some(on_old)
+        is_synced_back && new.offset(&name) > Some(old_offset)
     };
     let committed_offsets = || {
         old.committed_offsets()
@@ -116,7 +116,7 @@ fn has_yet_to_move(facts: &MirrorFacts<'_>, group: &LateGroup<'_>) -> bool {
     }
 
     let is_ahead_on_old =
-        committed_offsets().any(|(name, on_old)| Some(on_old) > new.offset(&name));
+        committed_offsets().any(|(name, old_offset)| Some(old_offset) > new.offset(&name));
     is_ahead_on_old
         || old
             .offsets
@@ -131,8 +131,8 @@ pub(crate) fn late_group_findings(
     let mut by_cause = BTreeMap::<Cause, (Vec<Skip>, TopicNames)>::new();
     for group in late_groups(facts) {
         for partition in facts.destination.listed_partitions(group.topic) {
-            let found = unchecked.known(LATE_GROUPS, skipped_offsets(facts, &group, &partition));
-            let Some((cause, offsets)) = found.flatten() else {
+            let skipped = unchecked.known(LATE_GROUPS, skipped_offsets(facts, &group, &partition));
+            let Some((cause, offsets)) = skipped.flatten() else {
                 continue;
             };
 
@@ -165,8 +165,8 @@ fn skipped_offsets(
     name: &TopicPartition,
 ) -> Result<Option<(Cause, Range<i64>)>, Unread> {
     let new_log = facts.log(Side::Destination, name)?;
-    let on_new = group.states.destination.offset(name);
-    let Some(on_old) = group.states.source.offset(name) else {
+    let new_offset = group.states.destination.offset(name);
+    let Some(old_offset) = group.states.source.offset(name) else {
         let is_added = facts
             .states
             .partition(&MirrorPartition::new(
@@ -176,19 +176,19 @@ fn skipped_offsets(
             ))
             .is_none();
         let records = *new_log.start()..*new_log.end();
-        return Ok((is_added && on_new.is_none() && !records.is_empty())
+        return Ok((is_added && new_offset.is_none() && !records.is_empty())
             .then_some((Cause::NewPartition, records)));
     };
 
     let old_log = facts.log(Side::Source, name)?;
-    let position = on_old
+    let position = old_offset
         .max(*old_log.start())
         .max(facts.configured_start(name));
-    let skipped = position..on_new.unwrap_or(0).max(*new_log.start());
+    let skipped = position..new_offset.unwrap_or(0).max(*new_log.start());
 
-    let is_on_old = position < *old_log.end();
-    let is_on_new = position >= *new_log.start();
-    let cause = match (is_on_old, is_on_new) {
+    let old_has_next_record = position < *old_log.end();
+    let is_retained_on_new = position >= *new_log.start();
+    let cause = match (old_has_next_record, is_retained_on_new) {
         (true, true) => Some(Cause::Ahead),
         (true, false) => Some(Cause::Deleted),
         (false, true) => Some(Cause::AheadInNewRecords),

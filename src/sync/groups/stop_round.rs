@@ -17,10 +17,10 @@ use crate::jobs::RoundError;
 
 /// The pause before a last round is repeated, for example because a group coordinator is moving or
 /// loading.
-const LAST_ROUND_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The maximum number of attempts at a last round in which a broker does not respond.
-const LAST_ROUND_TRIES: u32 = 4;
+const MAX_UNREACHED_ROUNDS: u32 = 4;
 
 impl OffsetCopy {
     /// Syncs the final offsets, and returns true if all were synced. No later sync makes up for
@@ -28,7 +28,7 @@ impl OffsetCopy {
     /// that the caller has it even if it cancels this call.
     async fn sync_final_offsets(&mut self, scope: &Scope, last_error: &mut Option<String>) -> bool {
         let mut unreached_rounds = 0_u32;
-        while unreached_rounds < LAST_ROUND_TRIES {
+        while unreached_rounds < MAX_UNREACHED_ROUNDS {
             match self.round(scope).await {
                 Some(Err(RoundError::Passing(error))) => *last_error = Some(error),
                 Some(Err(RoundError::Unreached(error))) => {
@@ -41,7 +41,7 @@ impl OffsetCopy {
                     break;
                 }
             }
-            sleep(LAST_ROUND_PAUSE).await;
+            sleep(RETRY_PAUSE).await;
         }
         false
     }
@@ -52,7 +52,7 @@ impl OffsetCopy {
             .iter()
             .map(|(topic, _)| Arc::clone(topic))
             .collect();
-        let has_source = source_wait::until_source_responds(&self.context, &topics).await;
+        let source_responds = source_wait::until_source_responds(&self.context, &topics).await;
         let scope = Scope::Stopped(topics.into_iter().collect());
 
         // The round must end once all requesters have stopped waiting for it. They then make the
@@ -61,7 +61,7 @@ impl OffsetCopy {
         tokio::select! {
             biased;
             _ = abandoned => {}
-            outcome = timeout(WHOLE_ROUND, self.last_round(&scope, has_source)) => {
+            outcome = timeout(WHOLE_ROUND, self.last_round(&scope, source_responds)) => {
                 if outcome.is_err() {
                     warn!(mirror = %self.context.mirror, limit = ?WHOLE_ROUND, "{UNCHECKED}");
                 }
@@ -75,30 +75,30 @@ impl OffsetCopy {
         }
     }
 
-    /// Syncs the final offsets of stopped topics if the round `has_source`, and leaves no synced group
+    /// Syncs the final offsets of stopped topics if the round `source_responds`, and leaves no synced group
     /// with an offset outside their logs.
-    async fn last_round(&mut self, scope: &Scope, has_source: bool) {
+    async fn last_round(&mut self, scope: &Scope, source_responds: bool) {
         let mut last_error = None;
-        let (is_copied, wait_reason) = loop {
-            let is_copied = has_source
+        let (is_synced, wait_reason) = loop {
+            let is_synced = source_responds
                 && timeout(LAST_ROUND, self.sync_final_offsets(scope, &mut last_error)).await
                     == Ok(true);
             let wait_reason = self.commit_wait.reason_in(&scope.copies(&self.context));
-            if !is_copied || wait_reason.is_none() || !self.commit_wait.awaits_stopping_partition()
+            if !is_synced || wait_reason.is_none() || !self.commit_wait.awaits_stopping_partition()
             {
-                break (is_copied, wait_reason);
+                break (is_synced, wait_reason);
             }
         };
 
         let copies = scope.copies(&self.context);
-        if is_copied && let Some(reason) = wait_reason {
+        if is_synced && let Some(reason) = wait_reason {
             warn!(
                 mirror = %self.context.mirror, reason,
                 "the latest offsets of some groups were not synced, because records written before \
                  them were not mirrored. These groups will reprocess their input"
             );
         }
-        if !is_copied && let Some(first) = copies.keys().next() {
+        if !is_synced && let Some(first) = copies.keys().next() {
             warn!(
                 mirror = %self.context.mirror, topic = %first.topic, partitions = copies.len(),
                 error = last_error.as_deref().unwrap_or("a broker did not respond in time"),
@@ -109,12 +109,12 @@ impl OffsetCopy {
         }
 
         loop {
-            let repair = invalid_offsets::repair(&self.context, &copies, &self.shares, is_copied);
+            let repair = invalid_offsets::repair(&self.context, &copies, &self.shares, is_synced);
             match Box::pin(repair).await {
                 Ok(()) => return,
                 Err(RoundError::Passing(_) | RoundError::Unreached(_)) => {
                     self.context.destination.request_refresh();
-                    sleep(LAST_ROUND_PAUSE).await;
+                    sleep(RETRY_PAUSE).await;
                 }
                 Err(RoundError::Failed(error) | RoundError::Said(error)) => {
                     return warn!(mirror = %self.context.mirror, error, "{UNCHECKED}");

@@ -56,10 +56,10 @@ fn retain_ended(
         let copy = destination.id_of(name);
         let first_state = context.partition(name, 0).unwrap_or_default().state;
 
-        let kept = notes.get(name).filter(|note| note.hides_records());
+        let kept_copy_note = notes.get(name).filter(|note| note.hides_records());
 
         has_ended(record, original, copy, has_pair)
-            || kept.is_some_and(|note| is_kept_copy_gone(note, copy, has_pair))
+            || kept_copy_note.is_some_and(|note| is_kept_copy_gone(note, copy, has_pair))
             || (has_pair && waits_for_deleted_copy(record, first_state, copy))
     });
 }
@@ -89,12 +89,13 @@ impl Endings {
             records.clear();
         }
         retain_ended(context, &mut records, source, destination);
-        let before = std::mem::replace(&mut self.records, records.keys().cloned().collect());
+        let gone_last_time =
+            std::mem::replace(&mut self.records, records.keys().cloned().collect());
 
         if !records.is_empty() {
             effects.push(Effect::Retry);
         }
-        records.retain(|name, _| before.contains(name) && !context.has_ended(name));
+        records.retain(|name, _| gone_last_time.contains(name) && !context.has_ended(name));
         if context.coordinates() && !records.is_empty() {
             let context = Arc::clone(context);
             let has_source = source.is_some();
@@ -151,22 +152,22 @@ impl Endings {
         destination: &Metadata,
         effects: &mut Effects,
     ) {
-        let mut outlived = BTreeMap::new();
+        let mut obsolete = BTreeMap::new();
         for (scope, commands) in context.states.model().commands(&context.mirror) {
             if let Scope::Topic(name) = scope
                 && context.record(&name).is_none()
                 && (commands.own.is_none() || is_gone(commands.topic_id, destination.id_of(&name)))
             {
-                outlived.insert(name, commands);
+                obsolete.insert(name, commands);
             }
         }
 
-        let before = std::mem::replace(&mut self.commands, outlived.clone());
-        outlived.retain(|name, commands| before.get(name) == Some(commands));
-        if context.coordinates() && !outlived.is_empty() {
+        let gone_last_time = std::mem::replace(&mut self.commands, obsolete.clone());
+        obsolete.retain(|name, commands| gone_last_time.get(name) == Some(commands));
+        if context.coordinates() && !obsolete.is_empty() {
             let context = Arc::clone(context);
             effects.push(Effect::run(async move {
-                let forgotten = context.states.forget_commands(&context.mirror, outlived);
+                let forgotten = context.states.forget_commands(&context.mirror, obsolete);
                 Event::Written {
                     succeeded: forgotten.await.is_ok(),
                 }

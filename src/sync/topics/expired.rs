@@ -36,7 +36,7 @@ pub(super) async fn note_expired(
     topic: &Arc<str>,
     ids: BySide<TopicId>,
     partitions: i32,
-    moment: ExpiryCheckpoint,
+    checkpoint: ExpiryCheckpoint,
 ) -> Result<(), StepError> {
     // A loss can be computed only from an earlier turn, which says up to which offset the
     // destination's records were mirrored to the source. If the running turn is the very first,
@@ -51,7 +51,7 @@ pub(super) async fn note_expired(
         return Ok(());
     }
 
-    let starts = context
+    let log_starts = context
         .requests
         .ends(&context.destination, topic, OffsetKind::LogStart)
         .await?;
@@ -59,17 +59,17 @@ pub(super) async fn note_expired(
     for (index, turn) in (0..).zip(turns) {
         let last_turn = match turn.running() {
             None => turn.fact.map(|fact| fact.history),
-            Some(_) if moment == ExpiryCheckpoint::BeforeRemoval => continue,
-            Some(_) => match turn_before(context, topic, index, turn) {
+            Some(_) if checkpoint == ExpiryCheckpoint::BeforeRemoval => continue,
+            Some(_) => match previous_turn(context, topic, index, turn) {
                 Some(before) => Some(before),
                 None => continue,
             },
         };
-        let log_start = starts.get(&index).copied().unwrap_or(0);
+        let log_start = log_starts.get(&index).copied().unwrap_or(0);
         lost.extend(expired_offsets(last_turn, log_start).map(|offsets| (index, offsets)));
     }
 
-    for early in context
+    for early_rescue in context
         .states
         .early_rescues(&context.mirror)
         .await?
@@ -78,9 +78,9 @@ pub(super) async fn note_expired(
         // Offsets that are already saved in a rescue topic are not lost. Ignore a rescue with
         // `Fate::Kept`: this cluster became active again after it, so its offsets belong to an
         // earlier turn.
-        if early.topic_id == ids.destination && !matches!(early.fate, Fate::Kept(_)) {
+        if early_rescue.topic_id == ids.destination && !matches!(early_rescue.fate, Fate::Kept(_)) {
             for (index, offsets) in &mut lost {
-                *offsets = early.unsaved(*index, offsets.clone());
+                *offsets = early_rescue.unsaved(*index, offsets.clone());
             }
         }
     }
@@ -116,7 +116,7 @@ pub(super) async fn note_lost(
 
 /// Returns the state record of the turn in the opposite direction that preceded a partition's
 /// current turn.
-fn turn_before(
+fn previous_turn(
     context: &Context,
     topic: &Arc<str>,
     index: i32,
@@ -124,9 +124,9 @@ fn turn_before(
 ) -> Option<History> {
     let running = turn.running()?;
     let key = MirrorPartition::new(context.pair()?, topic, index);
-    let theirs = context.upstream.model()?.history(&key)?;
+    let reverse_turn = context.upstream.model()?.history(&key)?;
 
-    let is_predecessor = theirs.source_topic_id == running.destination_topic_id
-        && theirs.round.saturating_add(1) == running.round;
-    is_predecessor.then_some(theirs)
+    let is_predecessor = reverse_turn.source_topic_id == running.destination_topic_id
+        && reverse_turn.round.saturating_add(1) == running.round;
+    is_predecessor.then_some(reverse_turn)
 }

@@ -21,7 +21,7 @@ use super::step_error::{RepairError, StepError};
 
 /// A repair that the gate has allowed.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Admitted {
+pub(super) enum AllowedRemoval {
     /// The records may be removed without being saved, because `rescue = false` is configured.
     Now(Clearance),
     /// The records may be removed once they are saved to a rescue topic.
@@ -67,11 +67,11 @@ pub(super) async fn prove_standby(
 
 /// Asks the gate whether a repair may remove the records from `rescue_starts` on, which has one
 /// offset for each partition.
-pub(super) async fn admit(
+pub(super) async fn ask_gate(
     context: &Context,
     subject: &Subject<'_>,
     rescue_starts: &[(i32, i64)],
-) -> Result<Admitted, RepairError> {
+) -> Result<AllowedRemoval, RepairError> {
     let mut unpermitted_records = 0;
     if context.needs_approval(subject.name) {
         let approval = read_approval(context, subject).await?;
@@ -83,8 +83,8 @@ pub(super) async fn admit(
         rescues: context.settings.rescue,
     };
     match repair.passage() {
-        Passage::Open(clearance) => Ok(Admitted::Now(clearance)),
-        Passage::AfterRescue(due) => Ok(Admitted::AfterRescue(due)),
+        Passage::Open(clearance) => Ok(AllowedRemoval::Now(clearance)),
+        Passage::AfterRescue(due) => Ok(AllowedRemoval::AfterRescue(due)),
         Passage::Closed => {
             let clusters = subject.clusters.map(|cluster| cluster.name());
             Err(RepairError::Fatal(no_permit(unpermitted_records, clusters)))
@@ -99,13 +99,13 @@ async fn read_approval(context: &Context, subject: &Subject<'_>) -> Result<Appro
     // A failover grants a permit, which is stored when the failed cluster returns. A repair can be
     // due before the reconciler has done that, so store it here. An operator's permit does not
     // depend on it.
-    let is_of_operator = |permit: RepairPermit| {
+    let is_from_operator = |permit: RepairPermit| {
         permit.grantor == Grantor::Operator && !permit.log_ends.offsets.is_empty()
     };
     if let Some(pairing) = pairing
         && !read_permit(context, topic)
             .await?
-            .is_some_and(is_of_operator)
+            .is_some_and(is_from_operator)
         && context
             .read_note(topic, NoteKind::Returned)
             .await?
@@ -133,7 +133,7 @@ pub(super) async fn read_permit(
 /// Updates the permit after a truncation that left these log `ends`. If the topic needs approval,
 /// the permit stays valid for the remaining records until both logs are equal. Otherwise it is
 /// removed, because `truemirror recover` then allows only a single repair.
-pub(super) async fn use_permit(
+pub(super) async fn update_permit_after_truncation(
     context: &Context,
     topic: &Arc<str>,
     ends: OffsetsByPartition,

@@ -47,7 +47,7 @@ use super::events::Ready;
 use super::expired::{ExpiryCheckpoint, note_expired};
 use super::hand_over::take_over;
 use super::own_configs;
-use super::permit::{Admitted, admit, prove_standby, use_permit};
+use super::permit::{AllowedRemoval, ask_gate, prove_standby, update_permit_after_truncation};
 use super::reasons::{self, clear_divergence, give_up, partition_states, show_blocker};
 use super::repair_facts::RepairFacts;
 use super::repair_guard::{destination_ends, note_repair, repair_guard};
@@ -56,13 +56,13 @@ use super::source_without_ids::note_if_recreated;
 use super::step_error::{NO_REPLICATION_FACTOR, RepairError, StepError, refused};
 use super::transactions::{ensure_transactions_ended, ensure_transactions_ended_or_alive};
 use super::truncate::{
-    REMOVED, check_later_steps, give_partitions_back, precheck_truncation, truncate,
+    TRUNCATED_REASON, check_later_steps, give_partitions_back, precheck_truncation, truncate,
 };
 use crate::jobs::polls::{PAUSES, Polls};
 
 /// How long late requests from a dead process or a lost connection may still arrive after all
 /// owners have stopped.
-pub(super) const DRAIN: Duration = Duration::from_secs(1);
+pub(super) const LATE_REQUEST_WAIT: Duration = Duration::from_secs(1);
 
 /// How long the destination may take to delete a topic. After that, the step is retried.
 const GONE_DEADLINE: Duration = Duration::from_secs(15);
@@ -168,9 +168,9 @@ async fn run_actions(
             }
             Next::Delete { .. } => {
                 give_partitions_back(context, topic).await?;
-                sleep(DRAIN).await;
+                sleep(LATE_REQUEST_WAIT).await;
             }
-            Next::Truncate { .. } => sleep(DRAIN).await,
+            Next::Truncate { .. } => sleep(LATE_REQUEST_WAIT).await,
         }
 
         let Some(copy) = copy else { continue };
@@ -193,11 +193,11 @@ async fn run_actions(
         let facts = RepairFacts::of(context, topic, topics);
         let subject = facts.subject(&partitions, &record);
 
-        let acted = match step {
+        let outcome = match step {
             Next::Begin { .. } => Box::pin(begin(context, &subject)).await,
             Next::Truncate { .. } => Box::pin(truncate(context, &subject))
                 .await
-                .map(|()| ActionOutcome::Kept(REMOVED)),
+                .map(|()| ActionOutcome::Kept(TRUNCATED_REASON)),
             _ => Box::pin(save_and_delete(context, &subject, &record)).await,
         };
 
@@ -206,13 +206,13 @@ async fn run_actions(
         // The action may have taken a long time. This read fails if the process no longer
         // coordinates the mirror, and so must not write the result.
         context.read_record(topic).await?;
-        match acted {
+        match outcome {
             Ok(ActionOutcome::Continue) => continue,
             Ok(ActionOutcome::Kept(reason)) => {
                 if matches!(step, Next::Truncate { .. }) {
                     let ends = destination_ends(context, topic).await?;
                     note_repair(context, topic, ends.clone()).await?;
-                    use_permit(context, topic, ends).await?;
+                    update_permit_after_truncation(context, topic, ends).await?;
                 }
                 clear_divergence(context, topic, topic_id, reason).await?;
                 // The owners restart their partitions once the topic's state record has the new id
@@ -297,7 +297,7 @@ async fn differs(subject: &Subject<'_>, partitions: Vec<i32>) -> Result<bool, St
     }
 }
 
-fn kept_equal(subject: &Subject<'_>) -> ActionOutcome {
+fn keep_equal_topic(subject: &Subject<'_>) -> ActionOutcome {
     info!(
         mirror = %subject.settings.mirror, topic = %subject.name,
         "destination topic is kept: a second comparison does not find the recorded difference"
@@ -325,7 +325,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActionOutcome
         }
     }
     let Some((partition, offset, value)) = confirmed else {
-        return Ok(kept_equal(subject));
+        return Ok(keep_equal_topic(subject));
     };
 
     prove_standby(context, topic).await?;
@@ -346,7 +346,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActionOutcome
              {site}"
         );
     } else {
-        admit(context, subject, &subject.rescue_starts().await?).await?;
+        ask_gate(context, subject, &subject.rescue_starts().await?).await?;
         check_later_steps(subject, Extent::Topic).await?;
         warn!(
             site, %mirror, %topic, partition, offset, code, %reason,
@@ -375,12 +375,12 @@ async fn save_and_delete(
     let source_topic_id = subject.topics.source.topic_id;
     ensure_transactions_ended(subject).await?;
 
-    let admitted_ends = subject.ends(Side::Destination).await?;
-    let own = subject.rescue_starts().await?;
-    let clearance = match admit(context, subject, &own).await? {
-        Admitted::Now(clearance) => clearance,
-        Admitted::AfterRescue(due) => {
-            save_records(context, subject, marked, RescueScope::Topic(&own)).await?;
+    let approved_ends = subject.ends(Side::Destination).await?;
+    let rescue_starts = subject.rescue_starts().await?;
+    let clearance = match ask_gate(context, subject, &rescue_starts).await? {
+        AllowedRemoval::Now(clearance) => clearance,
+        AllowedRemoval::AfterRescue(due) => {
+            save_records(context, subject, marked, RescueScope::Topic(&rescue_starts)).await?;
             due.rescued()
         }
     };
@@ -401,7 +401,7 @@ async fn save_and_delete(
     // Compare all partitions, not only those with a recorded difference: `truemirror recover`
     // clears those differences from the state topic.
     if !differs(subject, subject.common_partitions().collect()).await? {
-        return Ok(kept_equal(subject));
+        return Ok(keep_equal_topic(subject));
     }
 
     check_later_steps(subject, Extent::Topic).await?;
@@ -415,8 +415,8 @@ async fn save_and_delete(
 
     // If a producer has written records in the meantime, they are neither approved for removal nor
     // saved. The next action deals with them.
-    let are_given_up = !context.needs_approval(topic) && !context.settings.rescue;
-    if !are_given_up && admitted_ends != subject.ends(Side::Destination).await? {
+    let discards_records = !context.needs_approval(topic) && !context.settings.rescue;
+    if !discards_records && approved_ends != subject.ends(Side::Destination).await? {
         return Ok(ActionOutcome::Continue);
     }
 

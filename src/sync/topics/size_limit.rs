@@ -34,7 +34,7 @@ use crate::configs::final_changes::Restorations;
 
 /// The longest wait for a size or an offset. Applications wait for the stop to complete, so a value
 /// that takes longer is treated as unknown, and the topic gets a higher limit instead.
-const TIME_LIMIT: Duration = Duration::from_secs(1);
+const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Sizes = BTreeMap<TopicPartition, i64>;
 
@@ -108,10 +108,10 @@ pub(super) async fn note_excess(
         let Some(copy) = listings.destination.topics.get(&name) else {
             continue;
         };
-        let excess = copy.partitions.keys().try_fold(0_i64, |most, index| {
+        let excess = copy.partitions.keys().try_fold(0_i64, |largest, index| {
             let partition = TopicPartition::of(&name, *index);
             Some(
-                most.max(
+                largest.max(
                     copies
                         .get(&partition)?
                         .saturating_sub(*originals.get(&partition)?),
@@ -207,7 +207,9 @@ async fn measure(context: &Context, topics: Vec<Arc<str>>) -> Result<TopicMeasur
     let listing = destination.refresh(Topics::Named(topics.clone())).await?;
     let offsets = async |kind| {
         let reading = topic_ends(destination, &listing, &topics, kind);
-        timeout(TIME_LIMIT, reading).await.unwrap_or_default()
+        timeout(MEASUREMENT_TIMEOUT, reading)
+            .await
+            .unwrap_or_default()
     };
 
     // Do not ask the source about topics that were stopped without it. It is probably still
@@ -226,9 +228,9 @@ async fn measure(context: &Context, topics: Vec<Arc<str>>) -> Result<TopicMeasur
             &context.source,
             &source_leaders.topics,
             &with_source,
-            TIME_LIMIT
+            MEASUREMENT_TIMEOUT
         ),
-        log_sizes(destination, &listing.topics, &topics, TIME_LIMIT),
+        log_sizes(destination, &listing.topics, &topics, MEASUREMENT_TIMEOUT),
         offsets(OffsetKind::LogStart),
         offsets(OffsetKind::HighWatermark),
     );
@@ -273,9 +275,9 @@ fn raised_limit(
                 .copied(),
             offsets: end.unwrap_or(i64::MAX).saturating_sub(start),
         };
-        let of_partition = sizes.needed_limit(limit);
-        if of_partition > limit {
-            needed = needed.max(of_partition);
+        let needed_by_partition = sizes.needed_limit(limit);
+        if needed_by_partition > limit {
+            needed = needed.max(needed_by_partition);
             oversized_ends.insert(*index, end.unwrap_or(i64::MAX));
         }
     }
@@ -285,7 +287,7 @@ fn raised_limit(
         return None;
     }
     Some(RaisedLimit {
-        original: limit_of_owner(context, name, limit),
+        original: limit_before_raises(context, name, limit),
         raised: needed,
         log_ends: LogOffsets::new(copy.topic_id, oversized_ends),
     })
@@ -293,7 +295,7 @@ fn raised_limit(
 
 /// Returns the limit that the topic's administrator has chosen. That is not always `limit`, which
 /// an earlier stop on either cluster may have raised, without anybody lowering it again.
-fn limit_of_owner(context: &Context, name: &Arc<str>, limit: i64) -> i64 {
+fn limit_before_raises(context: &Context, name: &Arc<str>, limit: i64) -> i64 {
     let ours = context
         .states
         .model()

@@ -27,7 +27,7 @@ use crate::configs::final_changes::Restorations;
 
 /// The longest wait for the timestamps of a topic. Applications wait for the stop to complete, so
 /// after this time the retention stays unlimited.
-const TIME_LIMIT: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PARTITIONS_AT_ONCE: usize = 32;
 
@@ -55,7 +55,7 @@ pub(super) async fn suspend_retention_ms(
     let mut checks = Vec::new();
     for (name, retention) in &limited {
         let check = keeps_all_records(context, &listing, name, *retention);
-        checks.push(timeout(TIME_LIMIT, check));
+        checks.push(timeout(LOOKUP_TIMEOUT, check));
     }
     let results = join_all(checks).await;
 

@@ -32,7 +32,7 @@ use truemirror_verify::Surplus;
 
 use super::context::Context;
 use super::expired::{ExpiryCheckpoint, note_expired};
-use super::permit::{Admitted, admit, prove_standby};
+use super::permit::{AllowedRemoval, ask_gate, prove_standby};
 use super::rescue::{RescueScope, save_records};
 use super::step_error::{RepairError, StepError};
 use super::transactions::ensure_no_marker_follows;
@@ -48,8 +48,8 @@ const MAX_PASSES: usize = 8;
 const COMPARISON_VALID_FOR: Duration = Duration::from_secs(5);
 
 /// The reason shown for a truncated partition, until both logs are compared again.
-pub(super) const REMOVED: &str = "truemirror has removed the records that only the destination \
-                                  topic had, and compares both logs again";
+pub(super) const TRUNCATED_REASON: &str = "truemirror has removed the records that only the \
+                                           destination topic had, and compares both logs again";
 
 /// Checks, before anything is removed, that truemirror will be allowed to complete the repair and
 /// to mirror again after removing the records in `extent`.
@@ -115,7 +115,7 @@ pub(super) async fn precheck_truncation(
         )));
     }
 
-    admit(context, subject, &rescue_starts_of(&surpluses)).await?;
+    ask_gate(context, subject, &rescue_starts_of(&surpluses)).await?;
     check_truncations(context, subject, &surpluses).await
 }
 
@@ -185,7 +185,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
     takeover.heal(std::slice::from_ref(topic)).await?;
 
     let mut partitions: Vec<i32> = subject.common_partitions().collect();
-    let mut saved = Vec::new();
+    let mut rescued_surpluses = Vec::new();
     for pass in 0..MAX_PASSES {
         let surpluses = subject.surpluses(partitions).await?;
         let compared_at = Instant::now();
@@ -215,9 +215,9 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
         Box::pin(ensure_no_marker_follows(subject)).await?;
         check_truncations(context, subject, &surpluses).await?;
 
-        let own = rescue_starts_of(&surpluses);
-        let admitted = admit(context, subject, &own).await;
-        if matches!(admitted, Err(RepairError::Fatal(_))) {
+        let rescue_starts = rescue_starts_of(&surpluses);
+        let allowed = ask_gate(context, subject, &rescue_starts).await;
+        if matches!(allowed, Err(RepairError::Fatal(_))) {
             // The removal is not approved, but some of the surplus may be only apparent. While a
             // repair waits, the source may compact records that were just mirrored, which then seem
             // to exist only on the destination. So try again without the partitions in which
@@ -229,13 +229,13 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             }
         }
 
-        let clearance = match admitted? {
-            Admitted::Now(clearance) => clearance,
-            Admitted::AfterRescue(due) if saved == surpluses => due.rescued(),
-            Admitted::AfterRescue(due) => {
+        let clearance = match allowed? {
+            AllowedRemoval::Now(clearance) => clearance,
+            AllowedRemoval::AfterRescue(due) if rescued_surpluses == surpluses => due.rescued(),
+            AllowedRemoval::AfterRescue(due) => {
                 let record = context.read_record(topic).await?.unwrap_or_default();
-                save_records(context, subject, &record, RescueScope::From(&own)).await?;
-                saved.clone_from(&surpluses);
+                save_records(context, subject, &record, RescueScope::From(&rescue_starts)).await?;
+                rescued_surpluses.clone_from(&surpluses);
                 if compared_at.elapsed() > COMPARISON_VALID_FOR {
                     continue;
                 }

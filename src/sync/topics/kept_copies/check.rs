@@ -28,7 +28,7 @@ use crate::topics::listing::unknown_topics;
 use crate::topics::step_error::StepError;
 
 /// The number of copies that are checked at the same time. Their ListOffsets requests are batched.
-const AT_ONCE: usize = 32;
+const COPIES_AT_ONCE: usize = 32;
 
 /// The copy of one deleted or recreated topic.
 pub(super) struct CheckedCopy<'c> {
@@ -132,18 +132,18 @@ impl<'c> CheckedCopy<'c> {
     }
 
     /// True if the copy has expired by the host's clock, and by the facts of earlier checks.
-    fn seems_expired(&self, last_round: MirrorWideFacts) -> bool {
+    fn seems_expired(&self, listed_facts: MirrorWideFacts) -> bool {
         let now_ms = (self.context.wall_clock_ms)();
-        let outlook = self.outlook(last_round, &Consumers::default());
+        let outlook = self.outlook(listed_facts, &Consumers::default());
         matches!(outlook, Outlook::Expires(at_ms) if at_ms <= now_ms)
     }
 
     /// True if the copy may be removed now, or if its consumer offsets have not been looked at.
-    fn needs_fresh_facts(&self, last_round: MirrorWideFacts) -> bool {
-        let lacks_offsets = last_round.keep_deleted.is_some() && self.kept.consumption.is_none();
+    fn needs_fresh_facts(&self, listed_facts: MirrorWideFacts) -> bool {
+        let lacks_offsets = listed_facts.keep_deleted.is_some() && self.kept.consumption.is_none();
         self.note.cause == UnmirroredCause::Recreated
             || lacks_offsets
-            || self.seems_expired(last_round)
+            || self.seems_expired(listed_facts)
     }
 
     fn update_subscribers(&mut self, subscribers: &Subscribers) {
@@ -187,14 +187,14 @@ impl<'c> CheckedCopy<'c> {
 
     /// Works out the outlook, and deletes the copy if it has expired. Otherwise stores the outlook,
     /// and returns the next step.
-    async fn decide(&mut self, round: &Round<'_>) -> Result<Next, StepError> {
-        if let Some(Ok(subscribers)) = &round.subscribers {
+    async fn decide(&mut self, shared: &SharedFacts<'_>) -> Result<Next, StepError> {
+        if let Some(Ok(subscribers)) = &shared.subscribers {
             self.update_subscribers(subscribers);
         }
 
-        let mut outlook = self.outlook(round.surroundings, &Consumers::default());
-        if let Some(fresh) = &round.fresh
-            && self.needs_fresh_facts(round.surroundings)
+        let mut outlook = self.outlook(shared.surroundings, &Consumers::default());
+        if let Some(fresh) = &shared.fresh
+            && self.needs_fresh_facts(shared.surroundings)
         {
             let fresh = fresh.as_ref().map_err(StepError::clone)?;
             let consumers = fresh.consumers(&self.topic);
@@ -203,9 +203,9 @@ impl<'c> CheckedCopy<'c> {
 
             outlook = self.outlook(fresh.surroundings, &consumers);
             if let Outlook::Expires(expires_ms) = outlook
-                && self.expire(round, fresh, expires_ms).await?
+                && self.expire(shared, fresh, expires_ms).await?
             {
-                return Ok(Next::End);
+                return Ok(Next::EndStateRecords);
             }
         }
 
@@ -220,7 +220,7 @@ impl<'c> CheckedCopy<'c> {
         }
 
         Ok(match (self.kept.contents.is_complete, is_replacing) {
-            (false, _) => Next::ReadOn,
+            (false, _) => Next::ReadMore,
             (true, true) => Next::Replace,
             (true, false) => Next::Wait,
         })
@@ -230,7 +230,7 @@ impl<'c> CheckedCopy<'c> {
     /// it was deleted.
     async fn expire(
         &mut self,
-        round: &Round<'_>,
+        shared: &SharedFacts<'_>,
         fresh: &FreshFacts,
         expires_ms: i64,
     ) -> Result<bool, StepError> {
@@ -239,14 +239,14 @@ impl<'c> CheckedCopy<'c> {
             return Ok(false);
         }
         // Only a search of this round shows that no consumer is waiting for the topic.
-        match &round.subscribers {
+        match &shared.subscribers {
             Some(Ok(_)) => {}
             Some(Err(error)) => return Err(error.clone()),
             None => return Ok(false),
         }
 
         let since_ms = unneeded_since(&self.kept, self.note.since_ms);
-        let now_ms = round.clock.proven_time_ms(context, since_ms, expires_ms);
+        let now_ms = shared.clock.proven_time_ms(context, since_ms, expires_ms);
         let expiry = Destruction::Expiry {
             own_records: self.kept.contents.own_records(),
             expires_ms,
@@ -258,9 +258,11 @@ impl<'c> CheckedCopy<'c> {
         };
 
         let unknown = unknown_topics(&context.source, vec![Arc::clone(&self.topic)]).await?;
-        let read = self.kept.contents.clone();
+        let contents_before = self.kept.contents.clone();
         self.continue_reading().await?;
-        if unknown != BTreeSet::from([Arc::clone(&self.topic)]) || self.kept.contents != read {
+        if unknown != BTreeSet::from([Arc::clone(&self.topic)])
+            || self.kept.contents != contents_before
+        {
             return Ok(false);
         }
 
@@ -280,14 +282,14 @@ impl<'c> CheckedCopy<'c> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
     Wait,
-    ReadOn,
+    ReadMore,
     Replace,
     /// The copy has been deleted, so its records in the state topic can be removed.
-    End,
+    EndStateRecords,
 }
 
 /// What one check has read for all copies. A fact is `None` if no copy needed it.
-struct Round<'r> {
+struct SharedFacts<'r> {
     /// The facts from the last listing of both clusters.
     surroundings: MirrorWideFacts,
     subscribers: Option<Result<Subscribers, StepError>>,
@@ -306,40 +308,43 @@ pub(super) async fn check_copies(
     let mut checked = CopyCheckResult::default();
     let reads = stream::iter(notes.clone()).map(|(topic, note)| read_copy(context, topic, note));
     let mut copies = Vec::new();
-    for copy in reads.buffered(AT_ONCE).collect::<Vec<_>>().await {
+    for copy in reads.buffered(COPIES_AT_ONCE).collect::<Vec<_>>().await {
         checked.needs_round |= copy.is_none();
         copies.extend(copy);
     }
 
     let plan = context.pairing.as_ref().map(|pairing| pairing.plan());
-    let last_round = surroundings(context, source, plan.as_ref());
-    let mut round = Round {
-        surroundings: last_round,
+    let listed_facts = surroundings(context, source, plan.as_ref());
+    let mut shared = SharedFacts {
+        surroundings: listed_facts,
         subscribers: None,
         fresh: None,
         clock,
     };
-    if search == Search::Now || copies.iter().any(|copy| copy.seems_expired(last_round)) {
-        round.subscribers = Some(subscribers::find(context, &notes).await);
+    if search == Search::Now || copies.iter().any(|copy| copy.seems_expired(listed_facts)) {
+        shared.subscribers = Some(subscribers::find(context, &notes).await);
     }
-    if copies.iter().any(|copy| copy.needs_fresh_facts(last_round)) {
-        round.fresh = Some(Box::pin(FreshFacts::read(context)).await);
+    if copies
+        .iter()
+        .any(|copy| copy.needs_fresh_facts(listed_facts))
+    {
+        shared.fresh = Some(Box::pin(FreshFacts::read(context)).await);
     }
 
     let decisions: Vec<_> = copies
         .into_iter()
-        .map(|copy| decide(copy, &round))
+        .map(|copy| decide(copy, &shared))
         .collect();
     for (topic, next) in stream::iter(decisions)
-        .buffered(AT_ONCE)
+        .buffered(COPIES_AT_ONCE)
         .collect::<Vec<_>>()
         .await
     {
         match next {
             Some(Next::Wait) => {}
-            Some(Next::ReadOn) => checked.has_more_to_read = true,
+            Some(Next::ReadMore) => checked.has_more_to_read = true,
             Some(Next::Replace) => checked.to_replace.push(topic),
-            Some(Next::End) | None => checked.needs_round = true,
+            Some(Next::EndStateRecords) | None => checked.needs_round = true,
         }
     }
     checked
@@ -364,8 +369,8 @@ async fn read_copy(
 
 /// Returns the copy's name and its next step. After an error, which is stored for `status`, the
 /// step is `None`.
-async fn decide(mut copy: CheckedCopy<'_>, round: &Round<'_>) -> (Arc<str>, Option<Next>) {
-    let next = Box::pin(copy.decide(round)).await;
+async fn decide(mut copy: CheckedCopy<'_>, shared: &SharedFacts<'_>) -> (Arc<str>, Option<Next>) {
+    let next = Box::pin(copy.decide(shared)).await;
     if let Err(error) = &next {
         copy.store_error(error).await;
     }

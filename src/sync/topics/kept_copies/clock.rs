@@ -22,7 +22,7 @@ impl Stopwatches {
     }
 
     /// The least that the time can be now, given that it has once been `since_ms`.
-    fn least_time_ms(&self, since_ms: i64) -> i64 {
+    fn earliest_now_ms(&self, since_ms: i64) -> i64 {
         let elapsed = self.0.get(&since_ms).map(Instant::elapsed);
         let elapsed_ms = elapsed.unwrap_or_default().as_millis();
         since_ms.saturating_add(elapsed_ms.try_into().unwrap_or(0))
@@ -52,7 +52,7 @@ impl Clock {
         since_ms: i64,
         expires_ms: i64,
     ) -> i64 {
-        let measured_ms = self.stopwatches.least_time_ms(since_ms);
+        let measured_ms = self.stopwatches.earliest_now_ms(since_ms);
         if measured_ms >= expires_ms {
             return measured_ms;
         }

@@ -133,11 +133,11 @@ impl KeptCopies {
         }
 
         self.is_checking = true;
-        let is_awaited = notes
+        let awaits_replacement = notes
             .values()
             .any(|note| note.cause == UnmirroredCause::Recreated);
         self.next_check = now
-            + if is_awaited {
+            + if awaits_replacement {
                 self.refresh_interval / 2
             } else {
                 IDLE_PAUSE
@@ -170,8 +170,8 @@ impl KeptCopies {
             effects.push(Effect::Retry);
         }
 
-        let room = REPLACED_AT_ONCE.saturating_sub(self.replacing.len());
-        let must_wait = checked.to_replace.len() > room;
+        let free_slots = REPLACED_AT_ONCE.saturating_sub(self.replacing.len());
+        let must_wait = checked.to_replace.len() > free_slots;
         if checked.has_more_to_read {
             self.next_check = Instant::now();
         } else if checked.needs_round || must_wait {
@@ -181,7 +181,7 @@ impl KeptCopies {
             effects.push(Effect::Retry);
         }
 
-        for name in checked.to_replace.into_iter().take(room) {
+        for name in checked.to_replace.into_iter().take(free_slots) {
             self.replacing.insert(Arc::clone(&name));
             let context = Arc::clone(context);
             effects.push(Effect::run(async move {

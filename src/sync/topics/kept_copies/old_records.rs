@@ -51,7 +51,7 @@ async fn check(context: &Context, source: &Metadata, clock: &Clock) -> Result<()
         .refresh(Topics::Named(notes.keys().cloned().collect()))
         .await?;
     let plan = context.pairing.as_ref().map(|pairing| pairing.plan());
-    let last_round = surroundings(context, source, plan.as_ref());
+    let listed_facts = surroundings(context, source, plan.as_ref());
     let now_ms = (context.wall_clock_ms)();
     let mut fresh = None;
 
@@ -71,7 +71,7 @@ async fn check(context: &Context, source: &Metadata, clock: &Clock) -> Result<()
             topic_id: listed.topic_id,
             since_ms: now_ms,
         });
-        let mut outlook = last_round.expiry(saved.since_ms);
+        let mut outlook = listed_facts.expiry(saved.since_ms);
         if matches!(outlook, Outlook::Expires(at_ms) if at_ms <= now_ms) {
             if fresh.is_none() {
                 fresh = Some(Box::pin(FreshFacts::read(context)).await);

@@ -24,14 +24,14 @@ use super::check::CheckedCopy;
 use super::proof::{FreshFacts, delete};
 use crate::topics::context::Context;
 use crate::topics::describe::{at_destination, count};
-use crate::topics::recreate::DRAIN;
+use crate::topics::recreate::LATE_REQUEST_WAIT;
 use crate::topics::rescue::rescue_error;
 use crate::topics::step_error::StepError;
 
 /// Saves and deletes the old copy of `topic`. If anything has changed since it was found ready for
 /// that, the copy stays, and the next periodic check decides again.
 pub(super) async fn replace(context: &Context, topic: &Arc<str>) {
-    sleep(DRAIN).await;
+    sleep(LATE_REQUEST_WAIT).await;
 
     let note = context
         .states
@@ -84,9 +84,10 @@ async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Resul
         .source
         .id_of(topic)
         .is_some_and(|id| id != old_id || id.is_zero());
-    let is_due = copy.outlook(fresh.surroundings, &fresh.consumers(topic)) == Outlook::Replacing;
+    let is_still_replaceable =
+        copy.outlook(fresh.surroundings, &fresh.consumers(topic)) == Outlook::Replacing;
     let is_all_saved = saved.is_complete && copy.kept.contents == saved;
-    if !has_new_topic || !is_due || !is_all_saved {
+    if !has_new_topic || !is_still_replaceable || !is_all_saved {
         return Ok(());
     }
     let Some(standby) = fresh.standby_of_copy(topic) else {
