@@ -1,8 +1,11 @@
-//! The readiness rule for consumer groups that move to the new cluster later than one of their
-//! topics did, and would skip records there. Since the switch of that topic, someone may have
-//! committed an offset for the group on the new cluster, retention may have deleted records, or
-//! partitions may have been added. The source is the old cluster, and the destination is the new
-//! one.
+//! The readiness rule for *late groups*: consumer groups that move to the new cluster later than
+//! one of their topics did. The source is the old cluster, and the destination is the new one.
+//!
+//! For example, `billing` consumes `orders` and `payments`. A switch moves `orders`, but the group
+//! stays on the old cluster until `payments` moves too. It should then resume `orders` where it
+//! left off on the old cluster. It would skip records instead if, since the first switch, someone
+//! has committed a higher offset for it on the new cluster, retention has deleted records there, or
+//! partitions were added. This rule reports those cases, and changes nothing.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -29,6 +32,7 @@ const LATE_GROUPS: Check = Check {
     subject: "the offsets of groups in topics that have already moved",
 };
 
+/// Why a late group would skip records.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     /// The group's offset is higher on the new cluster.
@@ -50,6 +54,7 @@ pub(crate) struct LateGroup<'f> {
     states: BySide<&'f GroupState>,
 }
 
+/// Returns each late group once for every switched topic in which it has offsets.
 pub(crate) fn late_groups<'f>(facts: &MirrorFacts<'f>) -> Vec<LateGroup<'f>> {
     let switched = switched_topics(facts);
     if switched.is_empty() || !facts.setup.mirror.groups.sync {
@@ -84,19 +89,24 @@ pub(crate) fn late_groups<'f>(facts: &MirrorFacts<'f>) -> Vec<LateGroup<'f>> {
     late
 }
 
+/// True if the group's position in the topic is still the one on the old cluster. Nothing records
+/// that a group has moved, so this is inferred from its members and offsets.
 fn has_yet_to_move(facts: &MirrorFacts<'_>, group: &LateGroup<'_>) -> bool {
     let BySide {
         source: old,
         destination: new,
     } = group.states;
+
+    // A group that runs on the new cluster, and no longer reads the topic on the old one, has
+    // moved.
     let has_readers_on_old = old.readers_of(group.topic).is_some();
     if new.active.is_some() && !has_readers_on_old {
         return false;
     }
 
-    // Once a group has moved, the mirror in the opposite direction syncs its offsets back to the
-    // old cluster, with a delay. A synced offset that trails the new cluster's therefore means that
-    // the group has moved.
+    // Once a group has moved, the reverse mirror syncs its offsets back to the old cluster, with a
+    // delay. A synced offset that trails the new cluster's therefore means that the group has
+    // moved.
     let trails_new_cluster = |(name, old_offset): (TopicPartition, i64)| {
         let is_synced_back =
             facts
@@ -115,15 +125,18 @@ fn has_yet_to_move(facts: &MirrorFacts<'_>, group: &LateGroup<'_>) -> bool {
         return false;
     }
 
+    // Otherwise the group has yet to move if it has consumed more on the old cluster, or if one of
+    // its topics is still active there.
     let is_ahead_on_old =
         committed_offsets().any(|(name, old_offset)| Some(old_offset) > new.offset(&name));
-    is_ahead_on_old
-        || old
-            .offsets
-            .keys()
-            .any(|topic| facts.active_at_source.contains(topic))
+    let has_topic_left_on_old = old
+        .offsets
+        .keys()
+        .any(|topic| facts.active_at_source.contains(topic));
+    is_ahead_on_old || has_topic_left_on_old
 }
 
+/// Returns one finding for each cause.
 pub(crate) fn late_group_findings(
     facts: &MirrorFacts<'_>,
     unchecked: &mut Unchecked,
@@ -159,6 +172,7 @@ pub(crate) fn late_group_findings(
     findings.collect()
 }
 
+/// Returns the offsets of a partition that the group would skip if it moved now, and why.
 fn skipped_offsets(
     facts: &MirrorFacts<'_>,
     group: &LateGroup<'_>,
@@ -167,6 +181,8 @@ fn skipped_offsets(
     let new_log = facts.log(Side::Destination, name)?;
     let new_offset = group.states.destination.offset(name);
     let Some(old_offset) = group.states.source.offset(name) else {
+        // A partition without a state record was never mirrored, so it was added after the switch.
+        // Without an offset there, `auto.offset.reset` may skip all its records.
         let is_added = facts
             .states
             .partition(&MirrorPartition::new(
@@ -181,6 +197,8 @@ fn skipped_offsets(
     };
 
     let old_log = facts.log(Side::Source, name)?;
+    // The group would read from `position` on the old cluster. On the new one it resumes at its
+    // committed offset, or at best at the log start offset.
     let position = old_offset
         .max(*old_log.start())
         .max(facts.configured_start(name));
@@ -192,6 +210,8 @@ fn skipped_offsets(
         (true, true) => Some(Cause::Ahead),
         (true, false) => Some(Cause::Deleted),
         (false, true) => Some(Cause::AheadInNewRecords),
+        // The group has consumed the whole old log. The records that it misses were written to the
+        // new cluster and have expired there, so no step can bring them back.
         (false, false) => None,
     };
     Ok(cause

@@ -1,6 +1,10 @@
 //! Runs the last round of offset sync for stopped topics, before they become writable. It syncs the
 //! final consumer offsets if the source responds, and then makes sure that no synced group is left
 //! with an offset outside the log. It never waits for a dead source.
+//!
+//! A failover goes on whatever happens here, so a failure is only logged. The groups then keep the
+//! offsets of an earlier sync, and reprocess records. `last_round` has the requests and the
+//! timeouts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,12 +34,15 @@ impl OffsetCopy {
         let mut unreached_rounds = 0_u32;
         while unreached_rounds < MAX_UNREACHED_ROUNDS {
             match self.round(scope).await {
+                // A retriable error is not counted. The caller's timeout ends these attempts.
                 Some(Err(RoundError::Passing(error))) => *last_error = Some(error),
                 Some(Err(RoundError::Unreached(error))) => {
                     *last_error = Some(error);
                     unreached_rounds = unreached_rounds.saturating_add(1);
                 }
+                // A round that had nothing to do proves nothing if the source is unreachable.
                 Some(Ok(())) | None => return self.context.source_contact.view().reachable,
+                // A repetition would fail in the same way.
                 Some(Err(RoundError::Failed(error) | RoundError::Said(error))) => {
                     *last_error = Some(error);
                     break;
@@ -75,7 +82,7 @@ impl OffsetCopy {
         }
     }
 
-    /// Syncs the final offsets of stopped topics if the round `source_responds`, and leaves no synced group
+    /// Syncs the final offsets of stopped topics if `source_responds`, and leaves no synced group
     /// with an offset outside their logs.
     async fn last_round(&mut self, scope: &Scope, source_responds: bool) {
         let mut last_error = None;
@@ -84,8 +91,12 @@ impl OffsetCopy {
                 && timeout(LAST_ROUND, self.sync_final_offsets(scope, &mut last_error)).await
                     == Ok(true);
             let wait_reason = self.commit_wait.reason_in(&scope.copies(&self.context));
-            if !is_synced || wait_reason.is_none() || !self.commit_wait.awaits_stopping_partition()
-            {
+
+            // Offsets may be waiting for their marks in another topic of this stop. While that
+            // topic still mirrors its last records, another round can sync them.
+            let is_worth_repeating =
+                is_synced && wait_reason.is_some() && self.commit_wait.awaits_stopping_partition();
+            if !is_worth_repeating {
                 break (is_synced, wait_reason);
             }
         };
@@ -108,6 +119,9 @@ impl OffsetCopy {
             );
         }
 
+        // An offset outside the log would trigger `auto.offset.reset`, which can skip records.
+        // Moving it to the log start offset skips none, and needs only the destination. The
+        // caller's timeout ends this loop.
         loop {
             let repair = invalid_offsets::repair(&self.context, &copies, &self.shares, is_synced);
             match Box::pin(repair).await {

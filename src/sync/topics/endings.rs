@@ -2,6 +2,15 @@
 //! are gone, removes the ACLs that the mirror created for those names, and marks the state records
 //! as *ended*, which frees the name for a new topic. `domain::topics::ending` decides when a topic
 //! counts as gone.
+//!
+//! # Why ending is safe
+//!
+//! - No topic is deleted here, and state records end only if the copy is gone. They are needed to
+//!   resume, stop or restore that copy.
+//! - The topic must be gone in two listings in a row, and again in a request by name.
+//! - The state records must not have changed since, or they may be about a new topic.
+//! - The ACLs are removed first. After a crash, the state records therefore still list those that
+//!   are left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,6 +42,8 @@ pub(super) struct Endings {
 
 type Records = BTreeMap<Arc<str>, TopicValue>;
 
+/// Keeps only the `records` that must end according to this metadata. `source` is `None` if the
+/// source could not be listed.
 fn retain_ended(
     context: &Context,
     records: &mut Records,
@@ -49,6 +60,7 @@ fn retain_ended(
     let notes = context.states.model().unmirrored(&context.mirror);
 
     records.retain(|name, record| {
+        // `None` if it is unknown whether the source has the topic, and `Some(None)` if it has not.
         let original = match source {
             Some(listing) => Some(listing.id_of(name)),
             None => is_source_rebuilt.then_some(None),
@@ -58,6 +70,7 @@ fn retain_ended(
 
         let kept_copy_note = notes.get(name).filter(|note| note.hides_records());
 
+        // Each of the three cases requires that the copy is gone.
         has_ended(record, original, copy, has_pair)
             || kept_copy_note.is_some_and(|note| is_kept_copy_gone(note, copy, has_pair))
             || (has_pair && waits_for_deleted_copy(record, first_state, copy))
@@ -92,6 +105,7 @@ impl Endings {
         let gone_last_time =
             std::mem::replace(&mut self.records, records.keys().cloned().collect());
 
+        // Ask for an early round, which brings the second listing.
         if !records.is_empty() {
             effects.push(Effect::Retry);
         }
@@ -119,6 +133,8 @@ impl Endings {
             return;
         }
 
+        // A topic gets its state record before the mirror changes anything in it. Without one,
+        // there is no config or ACL to restore.
         let model = context.states.model();
         let partitions = model.pick_partitions(&context.mirror, |_| Some(()));
         let names = partitions.into_keys().map(|key| key.partition.topic);
@@ -154,6 +170,8 @@ impl Endings {
     ) {
         let mut obsolete = BTreeMap::new();
         for (scope, commands) in context.states.model().commands(&context.mirror) {
+            // A topic with a state record is in use, or has yet to end. An entry without a command
+            // of this site has not made this cluster active, so it may go even if the topic exists.
             if let Scope::Topic(name) = scope
                 && context.record(&name).is_none()
                 && (commands.own.is_none() || is_gone(commands.topic_id, destination.id_of(&name)))
@@ -222,6 +240,8 @@ async fn remove_denials(context: &Context, records: &Records) -> Result<(), Step
         context.fences.remove_acls(kind, &topics).await?;
     }
 
+    // On the source, only the fence of a switch that the state record lists is removed. An
+    // identical ACL on another topic may belong to an administrator.
     let switched = records
         .iter()
         .filter(|(_, record)| record.write_fences.at_source.is_some());

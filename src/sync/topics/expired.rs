@@ -2,7 +2,7 @@
 //! reverse mirror rescues them when it repairs that cluster. If retention deletes them first, they
 //! are lost. This file stores the lost offsets in the state topic when the reverse mirror starts or
 //! repairs the topic, so that `status` can report the loss. `domain::failback::expired` computes
-//! them.
+//! them. Nothing is deleted here.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,6 +31,12 @@ pub(super) enum ExpiryCheckpoint {
     BeforeRemoval,
 }
 
+/// Records the offsets that the destination has deleted although the source never received them. In
+/// each partition, they lie between the end of what the previous turn mirrored to the source and
+/// the destination's log start offset.
+///
+/// That holds only while the destination's own retention has set the log start offset. Once this
+/// mirror trims the partition, the offset says nothing about a loss.
 pub(super) async fn note_expired(
     context: &Context,
     topic: &Arc<str>,
@@ -58,8 +64,11 @@ pub(super) async fn note_expired(
     let mut lost = BTreeMap::new();
     for (index, turn) in (0..).zip(turns) {
         let last_turn = match turn.running() {
+            // This mirror has not begun its turn, so the newest turn is the previous one.
             None => turn.fact.map(|fact| fact.history),
+            // The partition is already being mirrored, and may have been trimmed.
             Some(_) if checkpoint == ExpiryCheckpoint::BeforeRemoval => continue,
+            // The turn has begun, but nothing has been trimmed yet.
             Some(_) => match previous_turn(context, topic, index, turn) {
                 Some(before) => Some(before),
                 None => continue,

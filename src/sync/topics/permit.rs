@@ -43,6 +43,8 @@ pub(super) async fn prove_standby(
     context: &Context,
     topic: &Arc<str>,
 ) -> Result<Standby, RepairError> {
+    // A one-way mirror never changes its direction. Its failover stops the topic, which the caller
+    // sees in the state record before it removes anything.
     let Some(pairing) = &context.pairing else {
         return Ok(Standby::without_pair());
     };
@@ -72,6 +74,7 @@ pub(super) async fn ask_gate(
     subject: &Subject<'_>,
     rescue_starts: &[(i32, i64)],
 ) -> Result<AllowedRemoval, RepairError> {
+    // If the topic needs no approval, `on_divergence` itself approves the removal of all records.
     let mut unpermitted_records = 0;
     if context.needs_approval(subject.name) {
         let approval = read_approval(context, subject).await?;
@@ -92,6 +95,7 @@ pub(super) async fn ask_gate(
     }
 }
 
+/// Returns which of the records that exist only on the destination may be removed.
 async fn read_approval(context: &Context, subject: &Subject<'_>) -> Result<Approval, RepairError> {
     let topic = subject.name;
     let pairing = context.pairing.as_ref();

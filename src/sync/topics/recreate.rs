@@ -8,7 +8,8 @@
 //! - The topic is marked first, and every owner has recorded that it has stopped. So truemirror no
 //!   longer appends.
 //! - `domain::gate` has allowed removing the records that exist only on the destination, and the
-//!   log end offsets have not moved since.
+//!   log end offsets have not moved since. They may move only if the configuration discards such
+//!   records without approval or rescue.
 //! - Both logs are compared again, and still differ. If so configured, the records that exist only
 //!   on the destination were saved to a rescue topic before that.
 //! - The state topic says where each consumer group resumes. `groups::inherited` commits those
@@ -79,8 +80,8 @@ enum ActionOutcome {
     Kept(&'static str),
 }
 
-/// Performs the next actions of a recreation. Returns the new topic once it exists, and `None` if
-/// there is nothing to do now. An error is also written into the reasons of the topic's partitions.
+/// Performs the next actions of a repair. Returns the new topic once it exists, and `None` if there
+/// is nothing to do now. An error is also written into the reasons of the topic's partitions.
 pub(super) async fn recreate(
     context: &Context,
     topic: &Arc<str>,
@@ -97,7 +98,9 @@ pub(super) async fn recreate(
     outcome
 }
 
-/// Reads the facts and performs the next action, until the repair has ended or must wait.
+/// Reads the facts and performs the next action, until the repair has ended or must wait. Each
+/// action is chosen from the state topic and the metadata alone, so another process can resume
+/// after any of them.
 async fn run_actions(
     context: &Context,
     topic: &Arc<str>,
@@ -122,6 +125,7 @@ async fn run_actions(
 
         match step {
             Next::Nothing => return show_blocker(context, topic, None).await.map(|()| None),
+            // The topic is marked, but the repair is no longer wanted.
             Next::Withdraw { topic_id } => {
                 give_partitions_back(context, topic).await?;
                 remove_mark(context, topic, ids(topic_id)).await?;
@@ -139,6 +143,7 @@ async fn run_actions(
                 wait_for_leaders(context, topic, created).await?;
                 continue;
             }
+            // The new topic exists, so the repair only has to be ended.
             Next::Take { topic_id } => {
                 let new_copy = wait_for_leaders(context, topic, 1).await?;
                 if new_copy.topic_id != topic_id {
@@ -173,7 +178,9 @@ async fn run_actions(
             Next::Truncate { .. } => sleep(LATE_REQUEST_WAIT).await,
         }
 
+        // Only `Begin`, `Truncate` and `Delete` get here. They act on the old topic.
         let Some(copy) = copy else { continue };
+
         // A repair first checks that truemirror may write to the topic afterwards. An ACL from an
         // earlier switch may deny Write to everyone, so take that ACL over before the check.
         Box::pin(take_over(context, topic)).await?;
@@ -315,6 +322,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActionOutcome
     let topic_id = subject.topics.destination.topic_id;
     ensure_transactions_ended_or_alive(subject).await?;
 
+    // One partition that still differs is enough to repair the topic.
     let mut confirmed = None;
     for (index, value) in subject.states {
         if let Some(recorded) = divergence(value).filter(|recorded| recorded.differs_in(topic_id))
@@ -328,6 +336,8 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActionOutcome
         return Ok(keep_equal_topic(subject));
     };
 
+    // The mark stops the whole topic, so it is set only if the removal could go ahead now. The
+    // standby proof and the gate are consulted again before the removal itself.
     prove_standby(context, topic).await?;
     if let Some(repair_guard) = Box::pin(repair_guard(context, topic, subject.states)).await? {
         return Err(RepairError::Fatal(repair_guard.words()));
@@ -375,6 +385,8 @@ async fn save_and_delete(
     let source_topic_id = subject.topics.source.topic_id;
     ensure_transactions_ended(subject).await?;
 
+    // The end offsets are read before the records are counted and saved. So any record that those
+    // steps miss changes the end offsets, and is detected below.
     let approved_ends = subject.ends(Side::Destination).await?;
     let rescue_starts = subject.rescue_starts().await?;
     let clearance = match ask_gate(context, subject, &rescue_starts).await? {
@@ -405,16 +417,22 @@ async fn save_and_delete(
     }
 
     check_later_steps(subject, Extent::Topic).await?;
+
+    // The deletion loses the consumer offsets and the replication factor, so both are stored for
+    // the new topic.
     let moves = find_group_moves(context, subject).await?;
     context
         .set_note(topic, Note::Replicas(replication_factor_of(copy)))
         .await?;
+
+    // Saving the records and comparing the logs can have taken long. Clients may have moved here
+    // since, or a transaction may have begun.
     let standby = prove_standby(context, topic).await?;
-    // Check again, because saving the records and comparing the logs can have taken long.
     ensure_transactions_ended(subject).await?;
 
     // If a producer has written records in the meantime, they are neither approved for removal nor
-    // saved. The next action deals with them.
+    // saved. Unless the configuration asks for neither, the topic stays, and the next action deals
+    // with them.
     let discards_records = !context.needs_approval(topic) && !context.settings.rescue;
     if !discards_records && approved_ends != subject.ends(Side::Destination).await? {
         return Ok(ActionOutcome::Continue);
@@ -502,7 +520,8 @@ async fn write_mark(
 }
 
 /// Deletes the topic with this id, if it is still marked for repair and this process still
-/// coordinates the mirror. Waits until the destination does not show the topic any more.
+/// coordinates the mirror. Waits until the destination does not show the topic any more. The unused
+/// arguments make the caller prove that the deletion is allowed.
 async fn delete(
     context: &Context,
     topic: &Arc<str>,
@@ -510,6 +529,8 @@ async fn delete(
     _: Standby,
     _: Clearance,
 ) -> Result<(), StepError> {
+    // Connect first, so that nothing slow lies between the last read and the request. A pause or a
+    // failover changes the desired state, and so cancels the deletion.
     let connection = context.destination.controller().await?;
     let record = context.read_record(topic).await?.unwrap_or_default();
     if record.desired != DesiredState::Mirroring || record.recreating != Some(topic_id) {

@@ -1,7 +1,8 @@
 //! A mirrored topic can be larger than its source, because of its fillers. A stop restores the
 //! source's `retention.bytes`, which could then delete real records. This file measures the excess
 //! while the source is still available, and raises the limit at the stop if necessary.
-//! `domain::topics::size_limit` calculates the limit.
+//! `domain::topics::size_limit` calculates the limit. A limit is only ever raised here, which costs
+//! disk space but no records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -108,6 +109,9 @@ pub(super) async fn note_excess(
         let Some(copy) = listings.destination.topics.get(&name) else {
             continue;
         };
+
+        // `retention.bytes` applies to each partition, so the largest excess counts. If a size is
+        // unknown, the previous note stays.
         let excess = copy.partitions.keys().try_fold(0_i64, |largest, index| {
             let partition = TopicPartition::of(&name, *index);
             Some(
@@ -119,6 +123,7 @@ pub(super) async fn note_excess(
             )
         });
 
+        // Sizes change all the time, so a small change is not worth a write.
         let is_noted = |excess: &i64| {
             noted
                 .get(&name)
@@ -187,6 +192,7 @@ pub(super) async fn raise_retention_bytes(
         );
         plan.set(RETENTION_BYTES, raised.raised);
 
+        // The same note has the `retention.ms` that `time_limit` has suspended, which must be kept.
         let key = NoteKind::LimitRaised.of(&context.mirror, name);
         let earlier = context.states.model().note(&key);
         let raised = RaisedRetention {
@@ -263,6 +269,9 @@ fn raised_limit(
         let offset_in = |offsets: &BTreeMap<Arc<str>, OffsetsByPartition>| {
             offsets.get(name)?.get(index).copied()
         };
+
+        // An unknown offset is replaced by the value that makes the log longest, and so the limit
+        // highest.
         let start = offset_in(&measured.starts).unwrap_or(0);
         let end = offset_in(&measured.ends).or_else(|| context.stopped_end(name, *index));
 
@@ -282,6 +291,7 @@ fn raised_limit(
         }
     }
 
+    // The original limit is safe if every partition keeps under it what the source would keep.
     let restore = Destruction::SizeLimit { limit, needed };
     if restore.clearance().is_some() {
         return None;

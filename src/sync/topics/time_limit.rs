@@ -37,6 +37,8 @@ pub(super) async fn suspend_retention_ms(
     plans: &mut Restorations,
 ) -> Result<(), StepError> {
     let mirror = &context.mirror;
+    // A failover writes this note when it makes a kept copy writable. Other topics need no check,
+    // because their log start offsets have followed the source until the stop.
     let revived = context
         .states
         .model()
@@ -61,6 +63,8 @@ pub(super) async fn suspend_retention_ms(
 
     let mut notes = Vec::new();
     for ((name, retention), result) in limited.into_iter().zip(results) {
+        // The limit is restored only if it is proved harmless. A timeout or an error proves
+        // nothing.
         let Some(plan) = plans.get_mut(&name).filter(|_| result != Ok(true)) else {
             continue;
         };
@@ -75,6 +79,7 @@ pub(super) async fn suspend_retention_ms(
         );
         plan.set(RETENTION_MS, SuspendedLimit::UNLIMITED);
 
+        // The same note has the `retention.bytes` that `size_limit` has raised, which must be kept.
         let earlier = context.read_note(&name, NoteKind::LimitRaised).await?;
         let raised = RaisedRetention {
             size: earlier.and_then(|note| note.value::<kinds::LimitRaised>()?.size.clone()),
@@ -120,6 +125,7 @@ async fn keeps_first_record(
             let now_ms = (context.wall_clock_ms)();
             retention.needed_for(first.timestamp, now_ms).is_none()
         }
+        // No timestamp was found. That is harmless only if the log has no record at all.
         Ok(None) => {
             let first = first_record_since(cluster, &partition, 0, context.request_timeout).await;
             matches!(first, Ok(FirstRecord::Nowhere))

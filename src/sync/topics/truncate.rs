@@ -77,6 +77,7 @@ pub(super) async fn check_later_steps(
     }
 }
 
+/// A `Passing` error is retriable.
 impl From<TakeoverError> for RepairError {
     fn from(failure: TakeoverError) -> Self {
         match failure {
@@ -134,7 +135,8 @@ async fn check_truncations(
 }
 
 /// Checks in the state topic that the truncation is still wanted. The read succeeds only while this
-/// process certainly coordinates the mirror, so it also proves that this process may truncate.
+/// process certainly coordinates the mirror, so it also proves that this process may truncate. The
+/// unused arguments make the caller prove that the truncation is allowed.
 fn may_truncate(
     context: &Context,
     topic: &Arc<str>,
@@ -212,6 +214,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             return Ok(closed.map_err(StepError::from)?);
         }
 
+        // A marker that arrived after the truncation would take the offset of a mirrored record.
         Box::pin(ensure_no_marker_follows(subject)).await?;
         check_truncations(context, subject, &surpluses).await?;
 
@@ -231,11 +234,13 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
 
         let clearance = match allowed? {
             AllowedRemoval::Now(clearance) => clearance,
+            // An earlier pass has saved exactly these tails.
             AllowedRemoval::AfterRescue(due) if rescued_surpluses == surpluses => due.rescued(),
             AllowedRemoval::AfterRescue(due) => {
                 let record = context.read_record(topic).await?.unwrap_or_default();
                 save_records(context, subject, &record, RescueScope::From(&rescue_starts)).await?;
                 rescued_surpluses.clone_from(&surpluses);
+                // The logs may have changed during a long rescue, so compare them again.
                 if compared_at.elapsed() > COMPARISON_VALID_FOR {
                     continue;
                 }
@@ -243,6 +248,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             }
         };
 
+        // Retention may have deleted records before they were saved. Record that loss now.
         let ids = subject.topics.map(|topic| topic.topic_id);
         let topic_id = ids.destination;
         note_expired(
@@ -253,6 +259,8 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             ExpiryCheckpoint::BeforeRemoval,
         )
         .await?;
+
+        // The rescue can have taken long, so the direction and the mark are read after it.
         let standby = prove_standby(context, topic).await?;
         may_truncate(context, topic, topic_id, standby, clearance).await?;
 
@@ -283,8 +291,12 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             );
         }
 
+        // The takeover takes time, so it checks the mark again itself.
         let permission = || may_truncate(context, topic, topic_id, standby, clearance);
         takeover.cut(&cuts, &permission).await?;
+
+        // Other records will get the offsets that were just freed. The approval must not cover
+        // those.
         let narrowed = context
             .states
             .narrow_permit(&context.mirror, Arc::clone(topic), ends);

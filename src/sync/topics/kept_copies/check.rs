@@ -94,6 +94,7 @@ impl<'c> CheckedCopy<'c> {
         };
 
         match self.note.cause {
+            // An operator's approval overrides every reason to keep the copy.
             UnmirroredCause::Recreated if self.is_approved() => Outlook::Replacing,
             UnmirroredCause::Recreated => facts.replacement(),
             _ => facts.expiry(self.note.since_ms),
@@ -192,6 +193,8 @@ impl<'c> CheckedCopy<'c> {
             self.update_subscribers(subscribers);
         }
 
+        // This first outlook ignores the consumers, so it is only shown. A removal always depends
+        // on the second one, which has fresh facts.
         let mut outlook = self.outlook(shared.surroundings, &Consumers::default());
         if let Some(fresh) = &shared.fresh
             && self.needs_fresh_facts(shared.surroundings)
@@ -238,13 +241,15 @@ impl<'c> CheckedCopy<'c> {
         if (context.wall_clock_ms)() < expires_ms {
             return Ok(false);
         }
-        // Only a search of this round shows that no consumer is waiting for the topic.
+        // Only a search in this check shows that no consumer is waiting for the topic.
         match &shared.subscribers {
             Some(Ok(_)) => {}
             Some(Err(error)) => return Err(error.clone()),
             None => return Ok(false),
         }
 
+        // The wall clock may be ahead, so the gate gets a time that has certainly been reached. It
+        // also requires that the whole copy has been read, and has no records of clients.
         let since_ms = unneeded_since(&self.kept, self.note.since_ms);
         let now_ms = shared.clock.proven_time_ms(context, since_ms, expires_ms);
         let expiry = Destruction::Expiry {
@@ -252,20 +257,23 @@ impl<'c> CheckedCopy<'c> {
             expires_ms,
             now_ms: now_ms.await,
         };
-        let Some((standby, clearance)) = fresh.standby_of_copy(&self.topic).zip(expiry.clearance())
-        else {
+        let standby = fresh.standby_of_copy(&self.topic);
+        let Some((standby, clearance)) = standby.zip(expiry.clearance()) else {
             return Ok(false);
         };
 
+        // Ask the source by name, because a listing also omits topics that truemirror may not see.
+        // Then read the end of the copy, in case a client has written to it since.
         let unknown = unknown_topics(&context.source, vec![Arc::clone(&self.topic)]).await?;
         let contents_before = self.kept.contents.clone();
         self.continue_reading().await?;
-        if unknown != BTreeSet::from([Arc::clone(&self.topic)])
-            || self.kept.contents != contents_before
-        {
+        let is_still_deleted = unknown == BTreeSet::from([Arc::clone(&self.topic)]);
+        let is_unchanged = self.kept.contents == contents_before;
+        if !is_still_deleted || !is_unchanged {
             return Ok(false);
         }
 
+        // This write fails if a failover has removed the note, or another process has taken over.
         self.store().await?;
         let copy_id = self.note.ids.destination;
         delete(context, &self.topic, copy_id, standby, clearance).await?;
@@ -282,6 +290,7 @@ impl<'c> CheckedCopy<'c> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
     Wait,
+    /// The copy has not been read to its end.
     ReadMore,
     Replace,
     /// The copy has been deleted, so its records in the state topic can be removed.

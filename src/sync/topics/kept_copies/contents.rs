@@ -67,6 +67,8 @@ pub(super) async fn continue_reading(
             .await
             .map_err(|error| StepError::Waiting(chain(&error).to_string()))?
         {
+            // A client's record outside the shared offsets may exist only here. All records from
+            // the first such one on count as the copy's own, which can only overestimate them.
             if !is_of_truemirror(batch.producer_id) {
                 let mut offsets = batch.records.iter().map(|record| record.offset);
                 partition.own_from = partition
@@ -109,6 +111,9 @@ fn shared_offsets(
             .partition(topic, index)
             .filter(|value| value.state != PartitionState::Stopped)
             .unwrap_or_default();
+
+        // Both logs were equal from where the source began up to where they were last compared, or
+        // up to a known divergence.
         let compared_end = turn.below.max(state.adopted_below);
         let differs_at = state
             .divergence

@@ -1,12 +1,20 @@
 //! Applies `mirror.policy.keep_deleted`. This file schedules the checks of the kept copies.
 //! `domain::topics::kept_copy` decides what becomes of each.
 //!
+//! Three modules delete a topic, all through `proof::delete`:
+//!
+//! - `check` deletes the copy of a deleted topic once it has expired.
+//! - `replacement` saves and deletes the copy of a recreated topic.
+//! - `old_records` deletes those saved records once they have expired too. It has its own argument
+//!   for safety.
+//!
 //! # Why a removal is safe
 //!
 //! - A note says that the topic is no longer mirrored. So no process appends to the copy.
 //! - The whole copy has been read, so any records that clients wrote only to the copy are known. A
-//!   copy with such records waits for an operator, and so does one whose topic may have been deleted
-//!   by mistake. A replacement first saves all records to other topics.
+//!   copy with such records waits for an operator, and so does one whose topic may have been
+//!   deleted by mistake. A replacement first saves all records to rescue topics, unless
+//!   `rescue = false` is configured and an operator has approved it.
 //! - After that, truemirror reads the consumer groups, the source's topics, and which cluster is
 //!   active. An expiry also needs a time that does not come from the host's wall clock.
 //! - Last, it confirms that the note still exists, which succeeds only while this process
@@ -136,12 +144,13 @@ impl KeptCopies {
         let awaits_replacement = notes
             .values()
             .any(|note| note.cause == UnmirroredCause::Recreated);
-        self.next_check = now
-            + if awaits_replacement {
-                self.refresh_interval / 2
-            } else {
-                IDLE_PAUSE
-            };
+        let pause = if awaits_replacement {
+            self.refresh_interval / 2
+        } else {
+            IDLE_PAUSE
+        };
+        self.next_check = now + pause;
+
         self.stopwatches
             .follow(&starts_of_keep_time(context, &notes));
         let clock = Clock::new(self.stopwatches.clone());
@@ -155,6 +164,7 @@ impl KeptCopies {
         }));
     }
 
+    /// Handles the end of a check or of a replacement, and starts the replacements that are due.
     pub(super) fn on_checked(
         &mut self,
         context: &Arc<Context>,

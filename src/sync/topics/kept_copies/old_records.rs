@@ -2,6 +2,17 @@
 //! before the copy is deleted. This file deletes those rescue topics once `keep_deleted` has
 //! passed, unless a group is reading them or a client has written to them. No other rescue topic
 //! expires.
+//!
+//! # Why a deletion is safe
+//!
+//! - The topic's note says that it has only records which the active cluster had and deleted. Those
+//!   that only the copy had went to a second rescue topic, which has no such note.
+//! - No group is reading the topic, and the destination is the standby of all topics. Both facts
+//!   are read once per check, before the topics are.
+//! - `keep_deleted` has passed, by a time that does not come from the host's wall clock.
+//! - The whole topic has been read, and has no record of a client.
+//! - The note is read last, which succeeds only while this process coordinates the mirror.
+//! - The request names the ID that the topic had when its time began.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -67,10 +78,12 @@ async fn check(context: &Context, source: &Metadata, clock: &Clock) -> Result<()
             continue;
         }
 
+        // The time of `keep_deleted` begins at the first check after the old copy is gone.
         let saved = note.saved.unwrap_or(SavedRecords {
             topic_id: listed.topic_id,
             since_ms: now_ms,
         });
+        // The cheap facts only decide whether to look closer. `expire` decides from fresh ones.
         let mut outlook = listed_facts.expiry(saved.since_ms);
         if matches!(outlook, Outlook::Expires(at_ms) if at_ms <= now_ms) {
             if fresh.is_none() {

@@ -43,6 +43,7 @@ impl FreshFacts {
             .map_err(|error| waiting(&error))?;
         let consumer_offsets =
             ClusterGroupOffsets::read(destination, context.request_timeout).await?;
+        // A group whose offsets are hidden may be using a copy, so nothing is deleted.
         if !consumer_offsets.hidden.is_empty() {
             let groups = with_flag("--group", &consumer_offsets.hidden);
             return Err(StepError::refusal(format!(
@@ -53,6 +54,8 @@ impl FreshFacts {
             )));
         }
 
+        // Reading all groups is slow. The source and the direction are read after it, so that they
+        // are as recent as possible.
         let source = context.source.refresh(Topics::All).await?;
         let plan = match &context.pairing {
             Some(pairing) => Some(
@@ -120,6 +123,8 @@ pub(super) fn surroundings(
     }
 }
 
+/// Deletes the topic with this ID. The unused arguments make the caller prove that the deletion is
+/// allowed.
 pub(super) async fn delete(
     context: &Context,
     topic: &Arc<str>,

@@ -1,6 +1,22 @@
 //! Makes room on the destination for a topic that was recreated on the source: saves the records of
 //! its kept copy to rescue topics, and deletes it. Kafka deletes its consumer offsets with it, so
 //! they never apply to the new topic.
+//!
+//! # Why a replacement is safe
+//!
+//! `save_and_delete` requires five conditions. Saving the records can take long, so it checks the
+//! last four after that.
+//!
+//! 1. The gate has cleared the removal: the copy has no records of clients, or an operator has
+//!    approved their removal. If `rescue` is set, all records have been saved.
+//! 2. The source still has a new topic of this name.
+//! 3. With fresh facts, the outlook is still a replacement.
+//! 4. The copy was read to its end, and has not changed since. So the gate and the rescue have seen
+//!    every record.
+//! 5. The destination is still the standby of this topic.
+//!
+//! The write that follows them succeeds only if no failover has removed the note, and this process
+//! still coordinates the mirror.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,6 +47,7 @@ use crate::topics::step_error::StepError;
 /// Saves and deletes the old copy of `topic`. If anything has changed since it was found ready for
 /// that, the copy stays, and the next periodic check decides again.
 pub(super) async fn replace(context: &Context, topic: &Arc<str>) {
+    // An append that was in flight when mirroring ended should arrive before the copy is read.
     sleep(LATE_REQUEST_WAIT).await;
 
     let note = context
@@ -49,13 +66,16 @@ pub(super) async fn replace(context: &Context, topic: &Arc<str>) {
     }
 }
 
+/// Saves the records of the copy, and deletes it if the five conditions hold. Returns `Ok` without
+/// deleting if one does not.
 async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Result<(), StepError> {
     let topic = &Arc::clone(&copy.topic);
     copy.continue_reading().await?;
     let saved = copy.kept.contents.clone();
 
     // `keep_deleted` allows removing the records that came from the source. Any others need an
-    // operator's approval.
+    // operator's approval. Until the whole copy has been read, their number is unknown, and the
+    // gate stays closed.
     let unpermitted_records = if copy.is_approved() {
         0
     } else {
@@ -77,23 +97,31 @@ async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Resul
     let fresh = Box::pin(FreshFacts::read(context)).await?;
     copy.continue_reading().await?;
 
-    // Saving the records can have taken long. So the source must still have a new topic, nothing
-    // may be in doubt by now, and the copy must have exactly the records that were saved.
+    // If the source has deleted the new topic too, nothing needs the name, and the copy may only
+    // expire. A source without topic IDs can show only that it has a topic of this name.
     let old_id = copy.note.ids.source;
     let has_new_topic = fresh
         .source
         .id_of(topic)
         .is_some_and(|id| id != old_id || id.is_zero());
+
+    // A consumer may have begun to read the copy, or an operator may have paused the topic.
     let is_still_replaceable =
         copy.outlook(fresh.surroundings, &fresh.consumers(topic)) == Outlook::Replacing;
+
+    // A record that was written during the rescue is neither saved nor approved.
     let is_all_saved = saved.is_complete && copy.kept.contents == saved;
+
     if !has_new_topic || !is_still_replaceable || !is_all_saved {
         return Ok(());
     }
+
+    // If applications have moved to the destination, the copy is their topic now.
     let Some(standby) = fresh.standby_of_copy(topic) else {
         return Ok(());
     };
 
+    // This write fails if a failover has removed the note, or another process has taken over.
     copy.store().await?;
     let copy_id = copy.note.ids.destination;
     delete(context, topic, copy_id, standby, clearance).await?;
@@ -110,13 +138,17 @@ async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Resul
     Ok(())
 }
 
+/// Saves the copy to two rescue topics. One gets the records that came from the source, and
+/// expires. The other gets those from the first record of a client on, and stays.
 async fn save_records(context: &Context, copy: &mut CheckedCopy<'_>) -> Result<(), StepError> {
+    // The names are stored first, so that another process continues with the same topics.
     let names = match copy.kept.rescue.clone() {
         Some(names) => names,
         None => name_rescue_topics(context, &copy.topic),
     };
     copy.kept.rescue = Some(names.clone());
     copy.store().await?;
+
     // Mark the rescue topic as holding old records. It would otherwise be mistaken for one with
     // records that never reached the active cluster.
     context
