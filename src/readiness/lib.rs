@@ -7,9 +7,28 @@
 //! running process, reaches the same verdict.
 //!
 //! ```text
-//! read    sends requests, and makes no finding   --> facts
-//! rules   are pure functions of the facts        --> findings
+//! read --> facts --> rules --> findings --> status, page, metrics, switch, finish
+//!            ^         |
+//!            |         +--> differences --> clock --> note in the state topic
+//!            +------------------------------------------+
 //! ```
+//!
+//! 1. `read` sends the requests, and makes no finding. It produces plain facts, including snapshots
+//!    of both state topics.
+//! 2. The rules are pure functions of the facts. A rule passes a failed read on with `?`, and
+//!    `rules/unchecked.rs` reports it as `not-checked`. The rules first set aside the topics that
+//!    are expected to differ, such as paused ones. `domain::comparison` lists the differences in
+//!    all others.
+//! 3. Every 30 s, the mirror's coordinator records the differences that persist
+//!    (`app/verdict_watch.rs`). It usually rereads only the groups that were out of sync.
+//! 4. Each verdict compares the logs and those groups again. It uses a recorded difference only if
+//!    a cluster is unreachable.
+//! 5. A switch applies the same rules to all groups for its verdict. It checks again before it
+//!    stops its topics, for example if its last offset sync leaves a doubt or the ACL sync has
+//!    failed (`rules/last_look.rs`).
+//!
+//! `domain/reasons/rules.rs` says what each code means for `check`, `failover`, the log and the
+//! page.
 
 pub mod active;
 pub mod applications;

@@ -4,6 +4,16 @@
 //! Records that exist only on the source are of two kinds: those after the end of the destination's
 //! copy (`tail`), and those before that end but after the last offset at which both logs are known
 //! to agree (`unmatched`).
+//!
+//! ```text
+//! both logs --> this module (records) --+
+//!                                       +--> domain::failover::loss::Loss
+//! owners --> observations (time) -------+      --> status, page, metrics, dry run, limits
+//! ```
+//!
+//! An unproven bound is unknown, and never satisfies a limit. After a failover,
+//! `failover::stop_results` records each partition's loss, from the owners' reports
+//! (`mirror/partition/missing_records.rs`) and a read of the source.
 
 mod tail;
 mod unmatched;

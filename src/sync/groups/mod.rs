@@ -1,13 +1,24 @@
 //! Syncs consumer offsets: reads them on the source and commits them on the destination, so that a
 //! consumer that moves there resumes where it left off. `domain::groups` decides which offset to
-//! commit. No record data is changed here.
+//! commit. No record data is changed here. One loop per mirror runs in the process that coordinates
+//! the mirror.
 //!
-//! One loop per mirror runs in the process that coordinates the mirror. Each round reads the
-//! offsets of the source's groups on both clusters, fifty groups per request. If they differ, the
-//! source's offset first waits until the records written before it are mirrored (`commit_wait`). It
-//! is then clamped to the destination's log and committed from outside the group, which brokers
-//! reject if the group has members. The state topic lists the offsets that it committed
-//! (`domain/groups/own_offsets.rs`). Groups that commit often get extra rounds (`busy`).
+//! ```text
+//! source groups --> round --> marks --> wait for the copies --> choice --> record, commit
+//! ```
+//!
+//! 1. A round (`round`) reads the committed offsets on both clusters, fifty groups per request. It
+//!    reads all groups every 10 s by default, and those that commit often in between (`busy`).
+//! 2. A new offset waits until the destination has reached its marks (`commit_wait`,
+//!    `domain::groups::marks`). If a topic lags for too long, a note records this before the offset
+//!    is committed.
+//! 3. `choice` clamps the offset to the mirrored log.
+//! 4. The state topic lists the offset as truemirror's (`domain/groups/own_offsets.rs`). It is then
+//!    committed from outside the group, which brokers reject if the group has members.
+//!
+//! Log start offsets advance with a delay (`mirror/partition/trim.rs`), so that input is not purged
+//! while its offset is waiting. `carry` syncs offsets in the other direction, from a copy back to
+//! its original.
 
 mod busy;
 mod carry;

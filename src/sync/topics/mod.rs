@@ -3,11 +3,18 @@
 //! topic's state to the data path. `domain::topics::desired` chooses a topic's next step. No
 //! records are mirrored here.
 //!
+//! `domain::topics::selection` decides which topics a mirror selects, and every command and job
+//! asks it through `coordinator::TopicSelector`. `domain::standing` decides whether the mirror may
+//! take such a topic.
+//!
 //! Each round fetches a *listing* from both clusters, the metadata of all their topics, and a
 //! *check* reads the state topic. This file routes both to components that own their state and
 //! return effects. Work that needs requests runs as a *step* for one topic: `create`, `hold` or
 //! `recreate`. The steps `writable` and `restore` run for a set of stopped topics. After an error,
 //! the next round comes sooner.
+//!
+//! Records are removed by a repair (`recreate`, `truncate`), and with a kept copy (`kept_copies`).
+//! `unmirrored` follows a topic that is no longer mirrored until its state records end.
 
 mod additions;
 mod batches;

@@ -1,7 +1,21 @@
 //! Detects topics that are no longer mirrored, because the source has deleted or recreated them, or
-//! the configuration no longer selects them. Each gets a note with the cause, and its destination
-//! topic is kept. No topic counts as deleted while `wipes` says that the source looks wiped.
-//! `domain::topics::unmirrored` has the rules.
+//! the configuration no longer selects them. Their copies are kept.
+//!
+//! ```text
+//! two listings, the selection --> note "unmirrored" --> read the copy --> outlook
+//!                                   --> fresh facts --> gate --> delete --> end the state records
+//! ```
+//!
+//! 1. `domain::topics::unmirrored` tells the three causes apart, and this file writes a note with
+//!    the cause. The topic's other state records stay as they are. No topic counts as deleted while
+//!    `wipes` says that the source looks wiped.
+//! 2. The read model leaves such a topic out of `topics` and `partitions_of`, and the planner
+//!    leaves it out of its plan. So no rule needs a case for it. `all_topics` has it, for the code
+//!    that owns its configs and ACLs.
+//! 3. `kept_copies` reads the copy of a deleted or recreated topic, and `domain::topics::kept_copy`
+//!    decides its outlook. The comment of `kept_copies` explains why a removal is safe.
+//! 4. Once the copy is gone, `endings` removes the state records, and the name is free for a new
+//!    topic.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,21 @@
-//! Keeps the fences of the standby. `domain::topics::fence` describes their kinds, and decides
-//! which ACLs change.
+//! Keeps the fences of the standby: `read_only`, the write fence and the read fence. They differ in
+//! whom they deny (`FenceKind::applications`), and `domain::topics::fence` decides which ACLs
+//! change.
 //!
-//! One job, in the process that coordinates the mirror, creates the fences and keeps them up to
-//! date. When a topic is stopped, `sync::topics` removes its fences, which needs only this cluster.
-//! A fence that a switch has left here is first taken over in `sync/topics/hand_over.rs`.
+//! ```text
+//! settings, state records --> duties --> ACLs of the standby --> domain::topics::fence
+//!                                                                  --> remove, list, create
+//! ```
+//!
+//! 1. One job, in the process that coordinates the mirror, creates all three and keeps them up to
+//!    date.
+//! 2. A deny ACL is listed in the state topic before it is created, and only a listed one is
+//!    removed. One that the mirror also syncs belongs to the ACL sync.
+//! 3. When a topic is stopped, `sync::topics` removes its fences, which needs only this cluster. It
+//!    uses the few filters that `domain::access::deletions` chooses.
+//!
+//! The fence that a switch sets on its source is in `failover/write_fence`. If a switch has left
+//! one here, it is first taken over in `sync/topics/hand_over.rs`.
 
 mod keeper;
 mod standby;
