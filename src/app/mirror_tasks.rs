@@ -435,7 +435,7 @@ impl MirrorBuilder<'_> {
                 filter,
             ));
         } else {
-            jobs.push(quotas::withdraw_claims(context.clone()));
+            jobs.push(quotas::withdraw_references(context.clone()));
         }
         jobs
     }

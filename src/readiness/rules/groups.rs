@@ -364,9 +364,9 @@ fn unmirrored_inputs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<Cluste
 }
 
 fn is_unmirrored(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
-    let claims = facts.states.topic_usage(facts.mirror, topic);
+    let usage = facts.states.topic_usage(facts.mirror, topic);
     let has_mirror =
-        claims.own.is_some() || !claims.others.is_empty() || facts.active_side_of(topic).is_some();
+        usage.own.is_some() || !usage.others.is_empty() || facts.active_side_of(topic).is_some();
 
     let has_original_on_destination = || {
         let source_states = facts.situation.upstream.model();

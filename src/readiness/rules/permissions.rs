@@ -149,9 +149,9 @@ fn compare_permissions(
     let mut comparison = compare_with(&synced, &known_settings);
 
     let without_login = comparison.without_login.as_ref();
-    let mut findings = Vec::from_iter(without_login.map(|gap| missing_logins(facts, gap)));
-    if let Some(gap) = &comparison.refused
-        && let Some(mut finding) = missing_acls(facts, gap, &known_settings.destination)
+    let mut findings = Vec::from_iter(without_login.map(|missing| missing_logins(facts, missing)));
+    if let Some(missing) = &comparison.refused
+        && let Some(mut finding) = missing_acls(facts, missing, &known_settings.destination)
     {
         // The cause may be a write fence that truemirror no longer knows, because the state topic
         // that recorded it was lost with its cluster.
@@ -160,7 +160,7 @@ fn compare_permissions(
                 && !fences.destination.contains(fence)
         };
         if let Some(remedy) = fence_remedy(facts, &finding.topics, is_unrecorded) {
-            finding.remedy = format!("{remedy}\n{}", on_purpose(facts, gap));
+            finding.remedy = format!("{remedy}\n{}", on_purpose(facts, missing));
         }
         findings.push(finding);
     }
@@ -172,18 +172,18 @@ fn compare_permissions(
         closed.destination.without_acl = Decision::Denied;
 
         let none = BTreeSet::new();
-        if let Some(gap) = compare_with(&none, &closed).refused {
+        if let Some(missing) = compare_with(&none, &closed).refused {
             let refused_anyway = compare_with(&synced, &closed).refused;
-            findings.extend(unsynced_acls(facts, &gap, refused_anyway.as_ref()));
+            findings.extend(unsynced_acls(facts, &missing, refused_anyway.as_ref()));
         }
         comparison.warnings = compare_with(&none, &known_settings).warnings;
     }
 
-    for (uncertainty, gap) in &comparison.warnings {
+    for (uncertainty, missing) in &comparison.warnings {
         findings.push(unverified_finding(
             facts,
             *uncertainty,
-            gap,
+            missing,
             settings.as_ref(),
         ));
     }
@@ -235,12 +235,12 @@ fn compare_principals(
 fn unverified_finding(
     facts: &MirrorFacts<'_>,
     uncertainty: PermissionWarning,
-    gap: &MissingAccess,
+    missing: &MissingAccess,
     settings: BySide<&Option<Settings>>,
 ) -> Finding {
     let source = facts.source.name();
     let destination = facts.destination.name();
-    let first_permission = gap.permissions.first();
+    let first_permission = missing.permissions.first();
     let right = first_permission
         .map(permission_in_words)
         .unwrap_or_default();
@@ -276,7 +276,7 @@ fn unverified_finding(
     };
     let text = format!(
         "the permissions of {} on {destination} could not be verified: {reason}",
-        principals_in_words(gap)
+        principals_in_words(missing)
     );
 
     let mut remedy = format!(
@@ -294,7 +294,7 @@ fn unverified_finding(
         let grant = facts.cluster_grant(side, "DescribeConfigs");
         remedy += &format!(", or allow truemirror to read this broker setting: {grant}");
     }
-    Finding::new(Note, Code::NotChecked, text, remedy).about(&gap.topics)
+    Finding::new(Note, Code::NotChecked, text, remedy).about(&missing.topics)
 }
 
 fn unknown_clients(facts: &MirrorFacts<'_>, topics: BTreeSet<Arc<str>>) -> Option<Finding> {
@@ -393,8 +393,9 @@ fn unsynced_acls(
     refused: &MissingAccess,
     refused_anyway: Option<&MissingAccess>,
 ) -> Option<Finding> {
-    let is_unsynced =
-        |right: &&AclRule| refused_anyway.is_none_or(|gap| !gap.permissions.contains(right));
+    let is_unsynced = |right: &&AclRule| {
+        refused_anyway.is_none_or(|missing| !missing.permissions.contains(right))
+    };
     let unsynced = Vec::from_iter(refused.permissions.iter().filter(is_unsynced));
     let grant = grant_command(facts, unsynced.first()?, &refused.topics);
 
@@ -467,8 +468,8 @@ fn grant_command(facts: &MirrorFacts<'_>, acl: &AclRule, topics: &BTreeSet<Arc<s
     tools.grant_text(grant, &facts.guarded(Side::Destination))
 }
 
-fn missing_logins(facts: &MirrorFacts<'_>, gap: &MissingAccess) -> Finding {
-    let users: Vec<_> = gap
+fn missing_logins(facts: &MirrorFacts<'_>, missing: &MissingAccess) -> Finding {
+    let users: Vec<_> = missing
         .principals
         .iter()
         .map(|principal| in_prose(principal.strip_prefix("User:").unwrap_or(principal)))
@@ -481,9 +482,9 @@ fn missing_logins(facts: &MirrorFacts<'_>, gap: &MissingAccess) -> Finding {
     );
     let remedy = format!(
         "create the users with the commands from: truemirror plan\n{}",
-        on_purpose(facts, gap)
+        on_purpose(facts, missing)
     );
-    Finding::new(Blocker, Code::RightsMissing, text, remedy).about(&gap.topics)
+    Finding::new(Blocker, Code::RightsMissing, text, remedy).about(&missing.topics)
 }
 
 /// Returns the authorizers that applications face before a switch (on the source) and after it (on
@@ -521,22 +522,26 @@ fn after_switch(
 }
 
 /// The setting that stops comparing the permissions of these principals.
-fn ignoring(facts: &MirrorFacts<'_>, gap: &MissingAccess) -> String {
+fn ignoring(facts: &MirrorFacts<'_>, missing: &MissingAccess) -> String {
     let ignored = &facts.setup.mirror.acls.ignore_principals;
-    let list = ignored.list_with_names(gap.principals.iter().map(|principal| &**principal));
+    let list = ignored.list_with_names(missing.principals.iter().map(|principal| &**principal));
     format!("set mirror.acls.ignore_principals = {list}")
 }
 
-fn on_purpose(facts: &MirrorFacts<'_>, gap: &MissingAccess) -> String {
+fn on_purpose(facts: &MirrorFacts<'_>, missing: &MissingAccess) -> String {
     format!(
         "if this is intentional, or the application has another principal there, switch with \
          --ignore-rights, or {}",
-        ignoring(facts, gap)
+        ignoring(facts, missing)
     )
 }
 
-fn principals_in_words(gap: &MissingAccess) -> String {
-    let names: Vec<_> = gap.principals.iter().map(|name| in_prose(name)).collect();
+fn principals_in_words(missing: &MissingAccess) -> String {
+    let names: Vec<_> = missing
+        .principals
+        .iter()
+        .map(|name| in_prose(name))
+        .collect();
     abridged(&names, 5)
 }
 

@@ -234,13 +234,13 @@ fn standing(facts: &MirrorFacts<'_>, name: &Arc<str>) -> Standing {
         .zip(facts.destination.cluster_id.clone())
         .and_then(|(states, id)| states.mirrors_from(&id, name).pop());
 
-    let claims = TopicUsage {
+    let usage = TopicUsage {
         copy: Seen::found(facts.destination.topic_id(name)),
         reverse_mirror,
         on_divergence: Some(facts.setup.mirror.policy.on_divergence),
         ..facts.states.topic_usage(facts.mirror, name)
     };
-    claims.standing()
+    usage.standing()
 }
 
 /// Finds the problems of the topics that would move, and of those that the mirror copies.

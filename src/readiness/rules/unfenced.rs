@@ -41,7 +41,7 @@ pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -
     };
 
     let acls = ClusterAcls::new(rules.clone());
-    let gaps: Vec<_> = survey
+    let causes: Vec<_> = survey
         .mirrored()
         .into_iter()
         .filter_map(|topic| Some((topic, missing_fence_cause(facts, &acls, topic)?)))
@@ -53,10 +53,10 @@ pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -
         MissingFenceCause::NoCommand,
         MissingFenceCause::NotApplied,
     ]
-    .map(|gap| {
-        let topics = gaps.iter().filter(|(_, of_topic)| *of_topic == gap);
+    .map(|missing| {
+        let topics = causes.iter().filter(|(_, of_topic)| *of_topic == missing);
         let topics: Vec<_> = topics.map(|(topic, _)| Arc::clone(topic)).collect();
-        (!topics.is_empty()).then(|| finding(facts, gap, &topics))
+        (!topics.is_empty()).then(|| finding(facts, missing, &topics))
     });
     findings.into_iter().flatten().collect()
 }
@@ -97,9 +97,9 @@ fn missing_fence_cause(
     }
 }
 
-fn finding(facts: &MirrorFacts<'_>, gap: MissingFenceCause, topics: &[Arc<str>]) -> Finding {
+fn finding(facts: &MirrorFacts<'_>, missing: MissingFenceCause, topics: &[Arc<str>]) -> Finding {
     let destination = facts.destination.name();
-    let (cause, remedy) = match gap {
+    let (cause, remedy) = match missing {
         MissingFenceCause::UnnamedWriters => (
             "the ACLs do not distinguish the producers from truemirror".to_owned(),
             NAME_PRINCIPALS,

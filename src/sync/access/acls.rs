@@ -176,12 +176,12 @@ impl AclCopy {
         let scope = reading.scope(&context, &filter, copied);
 
         let model = context.states.model();
-        let claims = model.acl_references(&context.mirror);
+        let references = model.acl_references(&context.mirror);
         let mut changes = acl_step(AclFacts {
             scope: &scope,
             recorded,
             returning,
-            references: &claims,
+            references: &references,
             paired,
             active_topics: model.active_topics(&context.mirror, context.source.view().prefix()),
         });
@@ -203,7 +203,8 @@ impl AclCopy {
             return Ok(());
         }
 
-        self.leave_to_others(&claims, &mut changes.remove).await?;
+        self.leave_to_others(&references, &mut changes.remove)
+            .await?;
         if !changes.create.is_empty() || !changes.remove.is_empty() {
             let denials = Denials {
                 cluster: &self.context.destination,
@@ -292,39 +293,40 @@ impl AclCopy {
         }
     }
 
-    /// Takes the ACLs that another mirror claims out of `unwanted`, so that they are not deleted,
-    /// and off the list of this mirror.
+    /// Takes the ACLs that another mirror references out of `unwanted`, so that they are not
+    /// deleted, and off the list of this mirror.
     async fn leave_to_others(
         &self,
-        claims: &AclReferences,
+        references: &AclReferences,
         unwanted: &mut BTreeSet<AclRule>,
     ) -> Result<(), AclError> {
-        let claimed: Vec<_> = unwanted
+        let referenced: Vec<_> = unwanted
             .iter()
-            .filter(|rule| claims.has(rule))
+            .filter(|rule| references.has(rule))
             .cloned()
             .collect();
-        if claimed.is_empty() {
+        if referenced.is_empty() {
             return Ok(());
         }
-        self.forget(claimed.clone()).await?;
+        self.forget(referenced.clone()).await?;
 
         // If two mirrors delist an ACL at the same moment, each would leave it to the other, and
         // neither would remove it. So each rereads the lists after its own write, and at least one
-        // of them finds the ACL unclaimed.
+        // of them finds the ACL unreferenced.
         let states = &self.context.states;
         if !states.read_to_end(self.context.request_timeout).await {
-            self.own(claimed).await?;
+            self.own(referenced).await?;
             return Err(AclError::unreached("the state topic of the destination"));
         }
-        let claims = states.model().acl_references(&self.context.mirror);
-        let (left, unclaimed): (Vec<_>, Vec<_>) =
-            claimed.into_iter().partition(|rule| claims.has(rule));
+        let references = states.model().acl_references(&self.context.mirror);
+        let (left, unreferenced): (Vec<_>, Vec<_>) = referenced
+            .into_iter()
+            .partition(|rule| references.has(rule));
 
         for rule in &left {
             unwanted.remove(rule);
         }
-        self.own(unclaimed).await?;
+        self.own(unreferenced).await?;
         Ok(())
     }
 
@@ -404,7 +406,7 @@ impl AclCopy {
         }
 
         // Only ACLs that the state topic lists as the mirror's are removed, and only those that two
-        // rounds in a row have found unwanted and that no other mirror claims.
+        // rounds in a row have found unwanted and that no other mirror references.
         let remove: Vec<AclRule> = changes.remove.into_iter().collect();
         for rules in remove.chunks(ACLS_AT_ONCE) {
             self.remove(connection, rules, stats).await?;

@@ -57,20 +57,24 @@ pub async fn run_in_scope(context: MirrorContext, client_id: Arc<str>, filter: A
     run_rounds(&context, JobName::Quotas, schedule, job).await;
 }
 
-/// Runs instead of `run` for a mirror that copies no quotas. It removes the claims left from an
+/// Runs instead of `run` for a mirror that copies no quotas. It removes the references left from an
 /// earlier configuration, which would keep other mirrors from lowering those quotas.
 #[truemirror_host::boxed]
-pub async fn withdraw_claims(context: MirrorContext) {
+pub async fn withdraw_references(context: MirrorContext) {
     // The result is ignored, because the next repetition retries after an error.
-    let withdraw = || record_claims(&context, QuotaNotes::new());
+    let withdraw = || record_references(&context, QuotaNotes::new());
     repeat_after_pause(&context, context.refresh_interval, withdraw).await;
 }
 
-/// Replaces the mirror's claims in the state topic with `claimed`. Writes only the differences.
-async fn record_claims(context: &MirrorContext, claimed: QuotaNotes) -> Result<(), Unavailable> {
+/// Replaces the mirror's references in the state topic with `references`. Writes only the
+/// differences.
+async fn record_references(
+    context: &MirrorContext,
+    references: QuotaNotes,
+) -> Result<(), Unavailable> {
     let mut recorded = context.states.model().quota_notes(&context.mirror);
     let mut changes = Vec::new();
-    for (name, value) in claimed {
+    for (name, value) in references {
         if recorded.remove(&name).as_ref() != Some(&value) {
             changes.push((name, Some(value)));
         }
@@ -150,16 +154,16 @@ impl QuotaCopy {
                 round_error(&error, &self.context.destination.tools(), "DescribeConfigs")
             })?;
 
-        // A mirror needs to store claims only if another source is mirrored into the same
+        // A mirror needs to store references only if another source is mirrored into the same
         // destination.
         let model = self.context.states.model();
         let others = model.quota_references(&self.context.mirror);
-        let claimed = if others.is_empty() {
+        let references = if others.is_empty() {
             QuotaNotes::new()
         } else {
             quota_notes(&at_source)
         };
-        record_claims(&self.context, claimed)
+        record_references(&self.context, references)
             .await
             .map_err(RoundError::unreached)?;
 

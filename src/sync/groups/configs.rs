@@ -131,7 +131,7 @@ impl GroupConfigCopy {
             },
         )?;
 
-        let mut claims = context
+        let mut references = context
             .states
             .model()
             .group_config_references(&context.mirror);
@@ -145,7 +145,7 @@ impl GroupConfigCopy {
                 None => continue,
             };
 
-            // A key is claimed before it is set, so that a later run can find and remove every
+            // A key is referenced before it is set, so that a later run can find and remove every
             // copied config.
             let recorded = copied.get(&group).cloned().unwrap_or_default();
             let keys: BTreeSet<Arc<str>> = values.keys().cloned().collect();
@@ -155,9 +155,9 @@ impl GroupConfigCopy {
 
             if recorded
                 .difference(&keys)
-                .any(|key| claims.has(&group, key))
+                .any(|key| references.has(&group, key))
             {
-                claims = self
+                references = self
                     .give_up_keys(&mut records, &group, &keys, &recorded)
                     .await?;
             }
@@ -165,7 +165,7 @@ impl GroupConfigCopy {
                 source: &values,
                 destination: &current,
             };
-            let step = group_config_step(&group, configs, &recorded, &claims);
+            let step = group_config_step(&group, configs, &recorded, &references);
             self.log_conflict(&group, &step.contested);
 
             let is_applied = self.alter(&group, &step.changes).await?;
@@ -176,9 +176,10 @@ impl GroupConfigCopy {
         Ok(true)
     }
 
-    /// Withdraws this mirror's claims on the keys that are not in `source_keys`, and returns the
-    /// claims that the other mirrors have after that. Because of this order, if two mirrors give up
-    /// a key at the same moment, at least one of them finds it unclaimed and removes the config.
+    /// Withdraws this mirror's references to the keys that are not in `source_keys`, and returns
+    /// the references that the other mirrors have after that. Because of this order, if two mirrors
+    /// give up a key at the same moment, at least one of them finds it unreferenced and removes the
+    /// config.
     async fn give_up_keys(
         &self,
         records: &mut RoundRecords,
@@ -190,13 +191,13 @@ impl GroupConfigCopy {
         record_keys(records, group, source_keys.clone()).await?;
 
         let is_read = states.read_to_end(self.context.request_timeout).await;
-        let claims = states.model().group_config_references(&self.context.mirror);
+        let references = states.model().group_config_references(&self.context.mirror);
 
-        // Claim the keys that this mirror must remove again, until their configs are gone. A later
-        // run can then repeat a removal that failed.
+        // Restore the references to the keys that this mirror must remove, until their configs are
+        // gone. A later run can then repeat a removal that failed.
         let to_remove = recorded
             .iter()
-            .filter(|key| !is_read || !claims.has(group, key));
+            .filter(|key| !is_read || !references.has(group, key));
         let kept = source_keys.iter().chain(to_remove).cloned().collect();
         record_keys(records, group, kept).await?;
 
@@ -204,12 +205,12 @@ impl GroupConfigCopy {
             let what = "the state topic of the destination";
             return Err(RoundError::Unreached(what.to_owned()));
         }
-        Ok(claims)
+        Ok(references)
     }
 
     /// Warns once if another mirror sets a different value. `contested` has the changes that
-    /// another mirror would undo. A removal that is skipped because another mirror still claims the
-    /// key is not a conflict.
+    /// another mirror would undo. A removal that is skipped because another mirror still references
+    /// the key is not a conflict.
     fn log_conflict(&mut self, group: &Arc<str>, contested: &[ConfigChange]) {
         let Some((key, _)) = contested.iter().find(|(_, value)| value.is_some()) else {
             self.logged_conflicts.remove(group);

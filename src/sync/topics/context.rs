@@ -222,7 +222,7 @@ impl Context {
 
     /// Returns which mirrors use, or have used, this topic name on the destination. `copy` is the
     /// topic's ID in the destination's metadata, if it exists there.
-    pub(super) fn claims(&self, topic: &Arc<str>, copy: Option<TopicId>) -> TopicUsage {
+    pub(super) fn usage(&self, topic: &Arc<str>, copy: Option<TopicId>) -> TopicUsage {
         TopicUsage {
             copy: Seen::found(copy),
             on_divergence: Some(self.settings.on_divergence),

@@ -29,7 +29,7 @@ pub(super) enum Event {
     SetEnded(StopPhase, Vec<(Arc<str>, Result<(), StepError>)>),
     /// The topic's config overrides were applied a moment ago. Enough time has passed for the state
     /// topic to show whether another mirror wants the same topic.
-    Claimed(Arc<str>, Hold),
+    RivalPauseEnded(Arc<str>, Hold),
     /// A write to the state topic has ended.
     Written {
         succeeded: bool,
@@ -84,7 +84,7 @@ impl Event {
         match self {
             Self::StepEnded(_, StepResult::Prepared { result, .. }) => result.is_ok(),
             Self::StepEnded(_, StepResult::Held(result)) => result.is_ok(),
-            Self::Claimed(..) => true,
+            Self::RivalPauseEnded(..) => true,
             _ => false,
         }
     }

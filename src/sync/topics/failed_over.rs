@@ -102,7 +102,7 @@ impl FailedOver {
                 .is_none_or(|topic| !topic.is_unfinished())
             && context.partition(name, 0).is_none()
             && !matches!(
-                context.claims(name, Some(copy_id)).standing(),
+                context.usage(name, Some(copy_id)).standing(),
                 Standing::Refused(_)
             );
         if !is_left {

@@ -495,9 +495,9 @@ impl TopicReconciler {
                     self.on_step_ended(&name, StepResult::Restored(result));
                 }
             }
-            Event::Claimed(name, hold) => {
+            Event::RivalPauseEnded(name, hold) => {
                 if let Some(topic) = self.topics.get_mut(&name) {
-                    let event = TopicEvent::ClaimPauseEnded(hold);
+                    let event = TopicEvent::RivalPauseEnded(hold);
                     topic.on(event, &self.context, &mut self.effects);
                 }
             }
@@ -878,14 +878,14 @@ impl TopicReconciler {
             return;
         }
 
-        let claims = TopicUsage {
+        let usage = TopicUsage {
             reverse_mirror: self.source_states.reverse_mirror(context, name),
-            ..context.claims(name, copy_id)
+            ..context.usage(name, copy_id)
         };
         let event = TopicEvent::BothListed {
             original,
             copy,
-            claims,
+            usage,
         };
         if topic.on(event, context, effects) == FollowUp::Forget {
             effects.push(self.topics.forget(context, name));

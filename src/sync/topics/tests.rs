@@ -248,7 +248,7 @@ async fn config_overrides_count_as_removed_when_another_process_restores_the_con
     };
     let mut topic = Topic::new(&"t".into());
     topic.on(
-        TopicEvent::ClaimPauseEnded(hold),
+        TopicEvent::RivalPauseEnded(hold),
         &reconciler.context,
         &mut Effects::new(),
     );

@@ -312,7 +312,7 @@ fn belongs_to_another_mirror(
     name: &Arc<str>,
     at_destination: Option<TopicId>,
 ) -> bool {
-    match context.claims(name, at_destination).standing() {
+    match context.usage(name, at_destination).standing() {
         Standing::New | Standing::Recorded => false,
         Standing::HandedOver(_) | Standing::Refused(_) => true,
     }

@@ -199,7 +199,9 @@ impl<'k> Keeper<'k> {
             survey = self.surveyor.survey(duties).await?;
             self.apply(&mut survey, standbys).await?;
         }
-        survey.gap.map_or(Ok(()), |gap| Err(AclError::Round(gap)))
+        survey
+            .incomplete
+            .map_or(Ok(()), |error| Err(AclError::Round(error)))
     }
 
     /// Versions without read fences would sync them to the active cluster.

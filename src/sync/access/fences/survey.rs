@@ -30,7 +30,7 @@ pub(super) struct Survey {
     /// Denials that somebody else has removed.
     pub(super) lost: BTreeSet<AclRule>,
     /// Why the fence will be incomplete even after the changes.
-    pub(super) gap: Option<RoundError>,
+    pub(super) incomplete: Option<RoundError>,
 }
 
 pub(super) struct Surveyor<'s> {
@@ -77,14 +77,18 @@ impl<'s> Surveyor<'s> {
             self.seen.contains(rule) || duties.get(&rule.resource_name) == Some(&Duty::Watch)
         });
 
-        let mut gap = self.hold_back_first_acls(&mut changes, &existing).await?;
+        let mut incomplete = self.hold_back_first_acls(&mut changes, &existing).await?;
         if !unprotected.is_empty() {
-            gap = Some(RoundError::Failed(format!(
+            incomplete = Some(RoundError::Failed(format!(
                 "the ACLs do not distinguish the clients of {} from truemirror; {NAME_PRINCIPALS}",
                 abridged(&unprotected, NAMED)
             )));
         }
-        Ok(Survey { changes, lost, gap })
+        Ok(Survey {
+            changes,
+            lost,
+            incomplete,
+        })
     }
 
     /// Returns the denials that the fence should have, and the topics that they do not protect.

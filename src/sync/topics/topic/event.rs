@@ -24,12 +24,12 @@ pub(in crate::topics) enum TopicEvent<'e> {
         history: Vec<CommonRecords>,
     },
     /// Follows `SourceListed` if no step of the topic is queued or running. `copy` is the
-    /// destination topic, if it exists. `claims` says which other mirrors use the topic name, and
+    /// destination topic, if it exists. `usage` says which other mirrors use the topic name, and
     /// so whether this one may mirror it.
     BothListed {
         original: &'e TopicMetadata,
         copy: Option<&'e TopicMetadata>,
-        claims: TopicUsage,
+        usage: TopicUsage,
     },
     /// The source's metadata does not contain the topic.
     SourceMissed(Absence),
@@ -69,7 +69,7 @@ pub(in crate::topics) enum TopicEvent<'e> {
     StepEnded(StepResult),
     /// The pause after the topic's first hold has ended. If another mirror started on the same
     /// topic at the same time, its state record is visible by now.
-    ClaimPauseEnded(Hold),
+    RivalPauseEnded(Hold),
 }
 
 /// What the caller must do at once after an event.
@@ -97,11 +97,11 @@ impl Topic {
             TopicEvent::BothListed {
                 original,
                 copy,
-                claims,
+                usage,
             } => match self.identify(context, original, copy, effects) {
                 ListedIdentity::Same => {
                     effects.extend(self.resume_if_back(context, original));
-                    self.reconcile(context, count(original), copy, claims, effects)
+                    self.reconcile(context, count(original), copy, usage, effects)
                 }
                 ListedIdentity::Other => {}
                 ListedIdentity::Recovered => return FollowUp::Forget,
@@ -141,7 +141,7 @@ impl Topic {
             }
             TopicEvent::StepStarted(work) => self.step_started(context, work),
             TopicEvent::StepEnded(result) => self.step_ended(context, result, effects),
-            TopicEvent::ClaimPauseEnded(hold) => self.on_claimed(context, hold, effects),
+            TopicEvent::RivalPauseEnded(hold) => self.mirror_unless_rival(context, hold, effects),
         }
         FollowUp::None
     }

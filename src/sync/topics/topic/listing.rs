@@ -285,7 +285,7 @@ impl Topic {
         context: &Arc<Context>,
         partitions: i32,
         copy: Option<&TopicMetadata>,
-        mut claims: TopicUsage,
+        mut usage: TopicUsage,
         effects: &mut Effects,
     ) {
         let name = &Arc::clone(&self.name);
@@ -309,9 +309,9 @@ impl Topic {
         // mirror is started on the topic again, it fetches the metadata before it compares the
         // logs, and a loop is detected then.
         if self.seen.stop && self.is_ready() {
-            claims.reverse_mirror = None;
+            usage.reverse_mirror = None;
         }
-        match claims.standing() {
+        match usage.standing() {
             Standing::Refused(blocker) => return self.refuse(context, &blocker, effects),
             Standing::New | Standing::Recorded | Standing::HandedOver(_) => {}
         }

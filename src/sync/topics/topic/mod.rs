@@ -51,7 +51,7 @@ pub(super) struct Topic {
     hold_wanted: bool,
     /// True while the mirror is starting on this topic, when another mirror may want it at the same
     /// time.
-    new_claim: bool,
+    may_have_rival: bool,
     /// How many listings of the source in a row have lacked the topic.
     missed_at_source: u32,
     /// Set if the topic has failed because the source's listings do not have it any more.
@@ -81,7 +81,7 @@ impl Topic {
             phase: TopicPhase::Listed,
             seen: SeenRecords::default(),
             hold_wanted: false,
-            new_claim: false,
+            may_have_rival: false,
             missed_at_source: 0,
             absence: None,
             last_copy: CopySighting::Same,

@@ -19,14 +19,14 @@ use crate::topics::step_error::StepError;
 /// Two mirrors can start on the same topic at the same time. They write to different partitions of
 /// the state topic, so neither write rejects the other. Each therefore waits this long for the
 /// other's state record before it mirrors.
-const CLAIM_PAUSE: Duration = Duration::from_secs(1);
+const RIVAL_PAUSE: Duration = Duration::from_secs(1);
 
 impl Topic {
     /// Called when a step starts. Remembers if the step can write the topic's first state record,
     /// because another mirror may be starting on the topic at the same time.
     pub(super) fn step_started(&mut self, context: &Context, work: &TopicWork) {
-        let claims = matches!(work, TopicWork::Prepare { .. } | TopicWork::Hold);
-        self.new_claim |= claims && context.record(&self.name).is_none();
+        let may_write_first_record = matches!(work, TopicWork::Prepare { .. } | TopicWork::Hold);
+        self.may_have_rival |= may_write_first_record && context.record(&self.name).is_none();
     }
 
     /// Handles the result of a step. The reconciler itself retries a restore or a recreation.
@@ -107,27 +107,32 @@ impl Topic {
             // The hold has written the topic's state record, but this process has not read it back
             // yet. Repeat the step until it has.
             self.queue(TopicWork::Hold, effects);
-        } else if self.new_claim && context.states.model().mirrors().len() > 1 {
+        } else if self.may_have_rival && context.states.model().mirrors().len() > 1 {
             self.phase.apply(Change::StepQueued);
             let name = Arc::clone(&self.name);
             effects.push(Effect::run(async move {
-                sleep(CLAIM_PAUSE).await;
-                Event::Claimed(name, hold)
+                sleep(RIVAL_PAUSE).await;
+                Event::RivalPauseEnded(name, hold)
             }));
         } else {
-            self.on_claimed(context, hold, effects);
+            self.mirror_unless_rival(context, hold, effects);
         }
     }
 
     /// Lets the data path mirror a held topic, unless another mirror copies it: only one mirror may
     /// write to a topic.
-    pub(super) fn on_claimed(&mut self, context: &Arc<Context>, hold: Hold, effects: &mut Effects) {
+    pub(super) fn mirror_unless_rival(
+        &mut self,
+        context: &Arc<Context>,
+        hold: Hold,
+        effects: &mut Effects,
+    ) {
         self.phase.apply(Change::StepEnded);
         if self.has_permanent_failure() {
             return;
         }
 
-        self.new_claim = false;
+        self.may_have_rival = false;
         if let Some(mirror) = context.rival(&self.name) {
             self.refuse(context, &TopicBlocker::CopiedBy(mirror), effects);
         } else {
