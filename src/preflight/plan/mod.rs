@@ -1,5 +1,7 @@
 //! `truemirror plan`: lists the changes that `run` would make on the destination, without making
-//! them. It has no decision logic of its own, but calls the same `domain` functions as `run`.
+//! them. Most decisions come from the `domain` functions that `run` calls too. This file repeats a
+//! few of `run`'s rules itself, and must be kept in step with them: which mirror gets a topic that
+//! several select, that a source must not be the destination, and when ACLs and quotas are synced.
 //!
 //! Each submodule covers one kind of resource, and returns the rows for it.
 
