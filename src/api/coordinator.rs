@@ -1,5 +1,4 @@
-//! Released Rust API: reads and writes the state topic, the internal Kafka topic in which
-//! truemirror stores the state of its mirrors. This file only re-exports items.
+//! Released Rust API: reads and writes the state topic. This file only re-exports items.
 
 pub use truemirror_coordinator::{
     CoordinatorParts, Coordinators, Deletion, Earlier, Handle, MirrorWork, ReadModel, ReadResponse,

@@ -1,6 +1,5 @@
-//! Released Rust API: takeovers, in which truemirror briefly joins the destination cluster as a
-//! broker. As the leader of a partition, it can truncate the log, start it at a later offset, or
-//! append batches that skip offsets. This file only re-exports items.
+//! Released Rust API: takeovers, which truncate a log, start it at a later offset, or append
+//! batches that skip offsets. This file only re-exports items.
 
 pub use truemirror_takeover::{Cut, TakeoverError};
 

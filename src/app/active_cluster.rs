@@ -1,6 +1,6 @@
-//! Serves `/api/v1/active`, which tells clients and load balancers which cluster of a pair (two
-//! mirrors in opposite directions) is active. It works from this process's view of the state topics
-//! of both clusters, and never waits for the other cluster, which may be down.
+//! Serves `/api/v1/active`, which tells clients and load balancers which cluster of a pair is
+//! active. It works from this process's view of the state topics of both clusters, and never waits
+//! for the other cluster, which may be down.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -110,10 +110,10 @@ fn switching(context: &MirrorContext) -> Topics {
         .unwrap_or_default()
 }
 
-/// Returns the topics that are active on this cluster but may still have a write fence (ACLs that
-/// deny writes), which the other site added during its last switch. A failover removes these ACLs
-/// but cannot update the other site's state topic. That topic may thus list fences that are gone,
-/// so the ACLs themselves have to be checked.
+/// Returns the topics that are active on this cluster but may still have a write fence, which the
+/// other site added during its last switch. A failover removes these ACLs but cannot update the
+/// other site's state topic. That topic may thus list fences that are gone, so the ACLs themselves
+/// have to be checked.
 async fn left_fences(context: &MirrorContext, pairing: &Pairing, plan: &Plan) -> Topics {
     let their_states = pairing.records().there;
     let mut topics = Topics::from_iter(pairing.their_fences().into_keys());

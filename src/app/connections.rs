@@ -34,8 +34,8 @@ fn expiry_observer(metrics: &Metrics, whose: &str) -> CertificateCallback {
     Arc::new(move |facts| gauges.with_label_values(&[&whose]).set(facts.not_after))
 }
 
-/// Loads the TLS files and users of the listener, the port that receives commands. An unreadable
-/// file fails the startup, because the port would otherwise reject or accept everyone.
+/// Loads the TLS files and users of the listener. An unreadable file fails the startup, because the
+/// port would otherwise reject or accept everyone.
 pub(crate) fn listener_security(
     config: &Listener,
     metrics: &Metrics,

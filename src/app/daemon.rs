@@ -1,6 +1,5 @@
 //! Builds and starts the components of a truemirror process: its membership in the group of
-//! processes, the writers of the internal state topic (`Coordinators`), the mirrors, the background
-//! monitors and the listener for commands.
+//! processes, the coordinators, the mirrors, the background monitors and the listener for commands.
 //!
 //! Signals, configuration reloads and HTTP are left to the caller, so that a simulation can run a
 //! `Daemon` too.

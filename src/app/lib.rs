@@ -44,8 +44,8 @@ use self::error::STOP_DEADLINE;
 use self::reload::Reload;
 use self::signals::Signals;
 
-/// The shutdown deadline if truemirror may temporarily join the destination cluster as a broker (a
-/// takeover). It then leads partitions, and needs extra time to hand them back to the real brokers.
+/// The shutdown deadline if takeovers are configured. In a takeover, truemirror leads partitions,
+/// and needs extra time to hand them back to the real brokers.
 const STOP_DEADLINE_WITH_TAKEOVERS: Duration =
     truemirror_mirror::TAKEOVER_GRACE.saturating_add(Duration::from_secs(3));
 

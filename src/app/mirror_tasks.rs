@@ -79,9 +79,8 @@ pub(super) struct MirrorBuilder<'a> {
     pub(super) memory_share: Arc<AtomicUsize>,
     /// Cancelled when source and destination are known to be different clusters.
     pub(super) clusters_differ: CancellationToken,
-    /// The client with which the process's first mirror temporarily joins the destination cluster
-    /// as a broker (a takeover). Later mirrors share its lock, because a process can register as
-    /// only one broker at a time.
+    /// The takeover client of the process's first mirror. Later mirrors share its lock, because a
+    /// process can register as only one broker at a time.
     pub(super) first_takeover: &'a mut Option<Takeover>,
 }
 

@@ -1,6 +1,6 @@
-//! Asks every truemirror process about the partitions that it replicates for a mirror. Only that
-//! process, the partition's *owner*, knows how old the copy is and how the partition was stopped.
-//! These *observations* are only collected here; the callers evaluate them.
+//! Asks every truemirror process about the partitions that it replicates for a mirror. Only the
+//! owner knows how old a copy is and how its partition was stopped. These observations are only
+//! collected here; the callers evaluate them.
 
 use std::sync::Arc;
 

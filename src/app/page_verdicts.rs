@@ -1,7 +1,7 @@
-//! Supplies the status page with each mirror's readiness report (its *verdict*), and adds the age
-//! of the synced consumer offsets. Only the process that syncs the offsets knows that age, and it
-//! runs next to the standby cluster. A page that is served at the active site therefore has to
-//! query a process at the other site.
+//! Supplies the status page with each mirror's verdict, and adds the age of the synced consumer
+//! offsets. Only the process that syncs the offsets knows that age, and it runs next to the standby
+//! cluster. A page that is served at the active site therefore has to query a process at the other
+//! site.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,6 +1,6 @@
 //! Probes this process's connectivity to the brokers of both clusters and to the other truemirror
 //! processes, and publishes the results to their group, so that work can move to a better connected
-//! process. A *path* is the connection to one such target.
+//! process.
 //!
 //! A process that runs alone sends no probes. `domain::assign::paths` decides who gets the work.
 

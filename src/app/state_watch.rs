@@ -1,6 +1,6 @@
-//! Monitors whether truemirror's internal state topic is writable, because a switch or failover
-//! would fail otherwise. Problems are reported in the log, in a metric and on the status page. The
-//! `coordinator` crate diagnoses the cause.
+//! Monitors whether the state topic is writable, because a switch or failover would fail otherwise.
+//! Problems are reported in the log, in a metric and on the status page. The `coordinator` crate
+//! diagnoses the cause.
 
 use std::sync::Arc;
 use std::time::Duration;

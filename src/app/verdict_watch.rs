@@ -1,8 +1,8 @@
 //! Periodically checks the failover readiness of the mirrors whose state this process writes, and
-//! publishes each result (a *verdict*, computed by `readiness`) to the log and the metrics.
+//! publishes each verdict to the log and the metrics. `readiness` computes it.
 //!
-//! Differences between the clusters that persist are saved as a *note*, a record in the state topic
-//! that both sites can read. Obsolete notes are removed here too.
+//! Differences between the clusters that persist are saved as a note, which both sites can read.
+//! Obsolete notes are removed here too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -217,8 +217,7 @@ async fn end_acceptance_of_unread_ends(view: &MirrorView) -> Option<()> {
 
 /// Removes two kinds of obsolete notes. One stores the end offsets that the source had when
 /// mirroring began, and is obsolete once the copy has reached them. The other is about a rescue
-/// topic (where records are saved before a diverged standby is truncated), and is obsolete once
-/// that topic has been deleted.
+/// topic, and is obsolete once that topic has been deleted.
 async fn remove_old_notes(context: &MirrorContext) -> Option<()> {
     let MirrorContext {
         mirror,

@@ -1,6 +1,6 @@
-//! Produces the readiness report (the *verdict*) of each mirror inside a running process. It gives
-//! `readiness`, which applies the rules, the facts that only the daemon has: the progress of
-//! replication and the results of the sync jobs.
+//! Produces the verdict of each mirror inside a running process. It gives `readiness`, which
+//! applies the rules, the facts that only the daemon has: the progress of replication and the
+//! results of the sync jobs.
 //!
 //! If this process cannot reach a cluster, it uses the verdict of a process that can.
 
@@ -121,7 +121,7 @@ impl View {
     }
 
     /// Whether a request for the mirrors `requested` includes `mirror`. A request may also name the
-    /// mirror in the opposite direction (its pair). An empty list means all mirrors.
+    /// other mirror of its pair. An empty list means all mirrors.
     fn is_requested(&self, mirror: &Arc<str>, requested: &[Arc<str>]) -> bool {
         let has_pair = || {
             let pairing = self.states.pairing(mirror);

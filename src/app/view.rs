@@ -104,7 +104,7 @@ pub(super) struct View {
     pub(super) state_partitions: i32,
     /// When the process started, in milliseconds since 1970.
     pub(super) started_ms: i64,
-    /// Connections for requesting readiness reports from other processes.
+    /// Connections for requesting verdicts from other processes.
     pub(super) inspections: Arc<Peers>,
 }
 
@@ -400,8 +400,8 @@ fn show_group(
     metrics.brokers_without_sidecar.set(gauge_value(alone));
 }
 
-/// Counts the brokers that have no truemirror process (sidecar) on their host. Returns 0 if no
-/// process has a `broker_id`.
+/// Counts the brokers that have no sidecar on their host. Returns 0 if no process has a
+/// `broker_id`.
 fn without_sidecar(brokers: &BTreeSet<BrokerId>, members: &[Identity]) -> usize {
     let beside: BTreeSet<BrokerId> = members
         .iter()

@@ -1,7 +1,6 @@
-//! `truemirror move-states`: copies the state topic, in which truemirror stores the state of its
-//! mirrors, to a topic with a new name. Operators need this if their brokers reserve the old name.
-//! Records are copied partition by partition without being decoded, and the old topic is left
-//! unchanged.
+//! `truemirror move-states`: copies the state topic to a topic with a new name. Operators need this
+//! if their brokers reserve the old name. Records are copied partition by partition without being
+//! decoded, and the old topic is left unchanged.
 
 use std::error::Error;
 use std::ops::Range;

@@ -36,7 +36,7 @@ impl Checksum {
 
     /// Adds all settings of a mirror. Neither the keys nor their order may change: the result is
     /// compared with fingerprints that other versions have computed, in running processes and in
-    /// truemirror's internal state topic.
+    /// the state topic.
     fn add_mirror(&mut self, mirror: &Mirror) {
         self.add_later_keys(mirror);
         self.add_selection(mirror);
@@ -164,8 +164,8 @@ impl Config {
 }
 
 impl Mirror {
-    /// The fingerprint of one mirror, which is stored in truemirror's internal state topic. Never
-    /// 0, which means unknown there.
+    /// The fingerprint of one mirror, which is stored in the state topic. Never 0, which means
+    /// unknown there.
     pub fn fingerprint(&self) -> i64 {
         let mut checksum = Checksum::default();
         checksum.add_mirror(self);

@@ -3,8 +3,7 @@
 //!
 //! Other modules get their part of [`Config`] parsed and checked, and do not check it again.
 //!
-//! A *site* is a cluster with the truemirror processes that write to it. A *pair* is two mirrors in
-//! opposite directions between two sites. Both sites can share one file, a *pair configuration*.
+//! Both sites of a pair can share one file, a *pair configuration*.
 
 mod acls;
 mod address;
@@ -87,7 +86,7 @@ pub struct Config {
     pub listener: Listener,
     /// The port for metrics, health and status.
     pub http: Http,
-    /// The internal topic in which truemirror stores the state of its mirrors.
+    /// The settings of the state topic.
     pub state: State,
     /// The consumer group that shares the work between processes.
     pub group: Group,
@@ -466,8 +465,8 @@ pub struct Append {
 }
 
 /// `[mirror.fill]`: how the destination skips offsets that have no record on the source, for
-/// example after retention or compaction. To *fill* them is to append placeholder records, so that
-/// the next real record gets its source offset.
+/// example after retention or compaction. They must be filled, so that the next record gets its
+/// source offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fill {
     /// The maximum number of offsets to fill below the source's log start offset. A partition that

@@ -1,8 +1,7 @@
 //! The entry points that load and validate a configuration from a file or a string. The individual
 //! settings are defined in `keys` and `security_keys`.
 //!
-//! Two sites that mirror in opposite directions can share one file, a *pair configuration*. So the
-//! caller may choose the site to read it for.
+//! Both sites of a pair can share one file, so the caller may choose the site to read it for.
 
 use std::ffi::OsStr;
 use std::fmt;

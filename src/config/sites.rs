@@ -1,6 +1,6 @@
-//! Lets the two sites of a pair (two mirrors in opposite directions) share one configuration file.
-//! The file describes one direction. When it is read for the other site, source and destination are
-//! swapped. In either case, the settings in `[site.NAME]` then override the shared ones.
+//! Lets the two sites of a pair share one configuration file. The file describes one direction.
+//! When it is read for the other site, source and destination are swapped. In either case, the
+//! settings in `[site.NAME]` then override the shared ones.
 //!
 //! This module only rearranges the raw TOML tables. `keys` parses them afterwards.
 

@@ -1,6 +1,5 @@
-//! Parses `[destination.takeover]`. In a takeover, truemirror briefly joins the destination cluster
-//! as a broker, to truncate a log or skip offsets. This table says how to reach the controllers,
-//! and how the other brokers reach truemirror.
+//! Parses `[destination.takeover]`. This table says how to reach the controllers, and how the other
+//! brokers reach truemirror.
 
 use std::net::SocketAddr;
 

@@ -65,9 +65,9 @@ pub(crate) fn read_topics(section: &Section<'_>, outer_keys: OuterKeys<'_>) -> T
         on_unselected: read_on_unselected(section),
     };
 
-    // In a pair (two mirrors in opposite directions), a topic that one mirror stops becomes
-    // writable, and the other mirror starts to replicate it back. A typo in a pattern must not
-    // cause that, so a topic that is no longer selected is never stopped.
+    // In a pair, a topic that one mirror stops becomes writable, and the other mirror starts to
+    // replicate it back. A typo in a pattern must not cause that, so a topic that is no longer
+    // selected is never stopped.
     if is_paired {
         topics.on_unselected = OnUnselected::Keep;
     }

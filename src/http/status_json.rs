@@ -100,7 +100,7 @@ struct LateProducerJson<'s> {
     transactional_id: Option<&'s str>,
 }
 
-/// The two mirrors in opposite directions that this mirror is one of.
+/// The pair that this mirror belongs to.
 #[derive(Serialize)]
 struct PairJson<'s> {
     name: &'s str,
@@ -151,8 +151,7 @@ pub(super) struct ReasonJson {
 }
 
 impl ReasonJson {
-    /// Splits a *reason*, the stored text that says why something fails or waits, into its message
-    /// and its code.
+    /// Splits a stored reason into its message and its code.
     pub(super) fn of(stored: Option<&str>) -> Self {
         let reason = stored.map(reason_text::decode);
         let reason = reason.as_ref();

@@ -1,5 +1,5 @@
 //! A cluster together with its topic metadata, for commands that cannot work without that list of
-//! topics. It also reads the cluster's state topic, in which truemirror stores its state.
+//! topics. It also reads the cluster's state topic.
 
 use std::sync::Arc;
 use std::time::Duration;

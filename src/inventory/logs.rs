@@ -1,5 +1,4 @@
-//! Reads the start and end offsets of partitions on both clusters. An *original* is a partition's
-//! log on the source, and a *copy* is its log on the destination. No records are read.
+//! Reads the start and end offsets of originals and their copies. No records are read.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{Range, RangeInclusive};

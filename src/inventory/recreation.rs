@@ -205,8 +205,8 @@ impl OldestRecords {
     }
 }
 
-/// Returns the first batch in `range` that has records other than placeholders, with only those
-/// records, and the offset of the first of them.
+/// Returns the first batch in `range` that has records other than fillers, with only those records,
+/// and the offset of the first of them.
 async fn first_records(
     log: &Log,
     mut range: Range<i64>,

@@ -1,5 +1,5 @@
-//! Reads a cluster's state topic, in which truemirror stores its state, once from start to end.
-//! This gives commands a snapshot. A running process follows the topic continuously instead.
+//! Reads a cluster's state topic once from start to end. This gives commands a snapshot. A running
+//! process follows the topic continuously instead.
 
 use std::time::Duration;
 

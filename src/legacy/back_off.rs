@@ -1,7 +1,6 @@
 //! Keeps the released Rust API working: the released `BackOff`, which slows down catch-up while a
-//! destination broker is under strain. There is one for each *lane*, a connection that produces to
-//! one broker. Unlike the internal type, it also schedules its own *looks*: checks for other
-//! producers that write to that broker.
+//! destination broker is under strain. There is one for each lane. Unlike the internal type, it
+//! also schedules its own *looks*: checks for other producers that write to that broker.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Keeps the released Rust API working: decides which topic configs to try restoring again. While a
-//! topic is mirrored, truemirror overrides (*holds*) some of its configs. It restores them when
-//! mirroring stops, and the broker may reject some of these changes.
+//! topic is mirrored, truemirror holds some of its configs. It restores them when mirroring stops,
+//! and the broker may reject some of these changes.
 
 use std::sync::Arc;
 

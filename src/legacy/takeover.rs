@@ -1,6 +1,5 @@
-//! Keeps the released Rust API working: a wrapper that takes the released configuration types. In a
-//! *takeover*, truemirror briefly joins the destination cluster as a broker and becomes the leader
-//! of some partitions, so that it can truncate their logs.
+//! Keeps the released Rust API working: a wrapper for takeovers that takes the released
+//! configuration types.
 
 use std::sync::Arc;
 

@@ -71,8 +71,8 @@ pub struct MirrorParts {
     pub states: Handle,
     /// Tells which partitions this process owns.
     pub group: GroupHandle,
-    /// How long a stop waits if the destination rejects the record that fences earlier producers.
-    /// After this time, a former owner of the partition that missed the stop no longer appends.
+    /// How long a stop waits if the destination rejects the epoch barrier. After this time, a
+    /// former owner of the partition that missed the stop no longer appends.
     pub unfenced_wait: Duration,
     /// Leads partitions of the destination as a broker; `None` without `[destination.takeover]`.
     pub takeover: Option<Takeover>,

@@ -18,13 +18,12 @@ pub use self::partition::{PartitionMetrics, PartitionNumbers, Value};
 
 const PARTITION_LABELS: [&str; 3] = ["mirror", "topic", "partition"];
 
-/// The outcome of a write to the state topic, the internal topic in which truemirror stores the
-/// state of each mirrored partition.
+/// The outcome of a write to the state topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StateWrite {
     /// The write is in the state topic.
     Written,
-    /// The truemirror process that writes this part of the state topic rejected it.
+    /// The coordinator rejected it.
     Refused,
     /// That process did not respond, or the outcome is unknown.
     Unavailable,

@@ -1,7 +1,6 @@
-//! Reads the users file: the users who may authenticate to truemirror's listener (its port for
-//! operators and other truemirror processes), and their roles. It is a TOML file with one table for
-//! each user, and holds SCRAM credentials instead of passwords. A client cannot find out which
-//! users exist.
+//! Reads the users file: the users who may authenticate to truemirror's listener, and their roles.
+//! It is a TOML file with one table for each user, and holds SCRAM credentials instead of
+//! passwords. A client cannot find out which users exist.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -69,7 +68,7 @@ impl Roles {
         self.peer || self.operator
     }
 
-    /// True if the client may write the state of a partition, as the process that mirrors it does.
+    /// True if the client may write the state of a partition, as its owner does.
     pub const fn may_write_states(self) -> bool {
         self.peer
     }

@@ -1,7 +1,6 @@
 //! Shared code for the requests that change the desired state of topics, such as start, pause and
-//! resume. It passes the change to the mirror's coordinator, the process that writes the mirror's
-//! state, and returns a result for each topic. `domain::shard` decides whether the change is
-//! allowed.
+//! resume. It passes the change to the mirror's coordinator, and returns a result for each topic.
+//! `domain::shard` decides whether the change is allowed.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
-//! Handles the request to delete a mirror. It is rejected while a write fence, the ACL that a
-//! switch sets to block producers, remains on a reachable source. `domain::shard` decides whether
-//! the states of the mirror's topics allow the deletion.
+//! Handles the request to delete a mirror. It is rejected while a write fence of a switch remains
+//! on a reachable source. `domain::shard` decides whether the states of the mirror's topics allow
+//! the deletion.
 
 use std::sync::Arc;
 

@@ -1,9 +1,6 @@
 //! Builds the response to DescribeClusterMirrors (KIP-1279), from which `truemirror describe` shows
 //! the state of every partition. It combines what the state topic records with the live status of
-//! the partitions that this process *owns*, that is, mirrors itself. It sends no requests.
-//!
-//! A *stop* ends the mirroring of a topic and makes it writable, in a switch or failover. A *write
-//! fence* is an ACL that blocks the producers of a topic.
+//! the partitions that this process owns. It sends no requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

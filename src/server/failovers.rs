@@ -1,7 +1,6 @@
 //! Handles the requests that move topics to the destination: a failover (StopMirrorTopics), a
 //! planned switch, `--abandon-source`, and the query for failover results. A switch starts only if
-//! the mirror's *verdict*, its current readiness report, has no blocker. The verdict itself is
-//! computed elsewhere. The mirror's *coordinator* is the truemirror process that writes its state.
+//! the mirror's current verdict has no blocker. The verdict itself is computed elsewhere.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
-//! Handles the request of `truemirror finish`, which ends mirroring permanently, for example after
-//! a migration. It checks for blockers and, if there are none, marks the topics as finished in the
-//! state topic. `sync::finishing` then winds them down.
+//! Handles the request of `truemirror finish`. It checks for blockers and, if there are none, marks
+//! the topics as finished in the state topic. `sync::finishing` then winds them down.
 
 use truemirror_domain::shard::Refusal;
 use truemirror_readiness::finish::FinishScope;

@@ -1,6 +1,5 @@
-//! Provides the *forecast* in a DescribeClusterMirrors response: what a failover would lose if the
-//! source went down now. A callback computes the forecast; this file converts it to the wire
-//! format.
+//! Provides the forecast of a failover's loss in a DescribeClusterMirrors response. A callback
+//! computes the forecast; this file converts it to the wire format.
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,8 +54,8 @@ fn describe_forecast(mirror_name: Arc<str>, forecast: Forecast) -> MirrorForecas
     };
 
     // If one partition's loss has no upper bound, the response cannot express that. Omitting only
-    // its entry would not do, because the command would not notice the gap if the partition is new.
-    // So send no entries at all, which every version of the command treats as an unknown loss.
+    // its entry would not do, because the command would not notice the omission if the partition is
+    // new. So send no entries at all, which every version of the command treats as an unknown loss.
     let losses = forecast.partitions.into_iter();
     let partitions: Option<Vec<_>> = losses
         .map(|(name, loss)| describe_loss(forecast.at_ms, name, loss))

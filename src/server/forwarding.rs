@@ -1,5 +1,5 @@
-//! Forwards an operator's request to the mirror's coordinator, the process that writes the mirror's
-//! state. Operators can therefore connect to any truemirror process (also called a sidecar).
+//! Forwards an operator's request to the mirror's coordinator. Operators can therefore connect to
+//! any truemirror process.
 //!
 //! A request's *validation offset* is the state topic offset against which its sender checked it,
 //! or negative if it was not checked. A special value marks a forwarded request, so that it is

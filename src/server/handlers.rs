@@ -1,7 +1,6 @@
 //! Implements `Service` for the daemon, with one handler for each mirror request (KIP-1279 and
 //! truemirror's own). Most handlers delegate to a sibling module. State changes go to the
-//! coordinator, the process that writes that part of the state topic, where `domain::shard` decides
-//! whether they are allowed.
+//! coordinator, where `domain::shard` decides whether they are allowed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

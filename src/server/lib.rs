@@ -1,6 +1,6 @@
-//! The listener: the port on which a truemirror process serves operators' commands and other
-//! truemirror processes. It speaks the Kafka protocol, with the mirror requests of KIP-1279. This
-//! file accepts connections and sets up TLS; a [`Service`] implements the requests.
+//! The listener, which serves operators' commands and other truemirror processes. It speaks the
+//! Kafka protocol, with the mirror requests of KIP-1279. This file accepts connections and sets up
+//! TLS; a [`Service`] implements the requests.
 //!
 //! The listener is not a Kafka broker. Its ApiVersions response shows an ordinary client that none
 //! of the APIs it needs are supported, and the client's next request closes the connection.

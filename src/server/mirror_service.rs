@@ -1,9 +1,6 @@
 //! `MirrorService`, the state that the request handlers of truemirror's listener share, and
 //! `Sources`, the trait through which they reach the running mirrors and their clusters. The
 //! handlers themselves are in the sibling modules.
-//!
-//! A *stop* ends the mirroring of topics and makes them writable at the destination. It is part of
-//! both a failover and a *switch*, the planned move of clients to the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -31,7 +28,7 @@ use super::forecast::Forecasts;
 
 /// What the handlers can ask of the mirrors that run in this process.
 pub trait Sources: Send + Sync {
-    /// Returns the mirrors' readiness reports, which `status` shows, as JSON.
+    /// Returns the mirrors' verdicts, which `status` shows, as JSON.
     fn readiness(&self, request: DescribeReadinessRequest) -> BoxFuture<'static, Vec<u8>>;
 
     /// Returns the topics and consumer groups of these mirrors, or of all mirrors, as JSON.
@@ -53,15 +50,14 @@ pub trait Sources: Send + Sync {
         topics: BTreeSet<Arc<str>>,
     ) -> Option<BoxFuture<'static, Vec<Arc<str>>>>;
 
-    /// Returns the readiness reports that decide whether a switch of this mirror may start.
+    /// Returns the verdicts that decide whether a switch of this mirror may start.
     fn switch_report(&self, mirror: &str) -> BoxFuture<'static, Report>;
 
     /// True if `status` reports the source of this mirror as up, but this process does not reach
     /// all of its brokers.
     fn lacks_path_to_source(&self, mirror: &Arc<str>) -> BoxFuture<'static, bool>;
 
-    /// Returns what only the process that mirrors a partition knows, such as how far its copy lags,
-    /// for the partitions of a mirror.
+    /// Returns this process's observations of the partitions of a mirror.
     fn describe_copies(
         &self,
         request: DescribeCopiesRequest,
@@ -77,8 +73,8 @@ pub trait Sources: Send + Sync {
     /// Returns why a stop of the mirror could not complete now, or `None` if nothing blocks it.
     fn blocked_stop(&self, mirror: &str) -> Option<String>;
 
-    /// Returns why this process cannot forward a command for the mirror to the process that writes
-    /// its state, or `None` if it can.
+    /// Returns why this process cannot forward a command for the mirror to its coordinator, or
+    /// `None` if it can.
     fn blocked_command(&self, mirror: &str) -> Option<String>;
 
     /// Says which topics a mirror selects; `None` if this process does not have the mirror.
@@ -108,8 +104,8 @@ pub trait Sources: Send + Sync {
         topics: Vec<Arc<str>>,
     ) -> BoxFuture<'static, Option<WaitingConsumers>>;
 
-    /// Removes the ACLs that block producers (write fences) from these topics of the destination.
-    /// The mirror in the opposite direction may have left them there.
+    /// Removes the write fences from these topics of the destination. The mirror in the opposite
+    /// direction may have left them there.
     fn lift_left_fences(
         &self,
         mirror: &str,

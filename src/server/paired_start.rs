@@ -1,6 +1,5 @@
-//! Handles `truemirror start` for a mirror that belongs to a pair: two mirrors in opposite
-//! directions. Only one of them may mirror a topic at a time, and that one has the topic's *turn*.
-//! A start may take the turn, but never for a topic that the opposite mirror is mirroring.
+//! Handles `truemirror start` for a mirror that belongs to a pair. A start may take a topic's turn,
+//! but never for a topic that the opposite mirror is mirroring.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
-//! Handles PermitRepairs, with which an operator's command approves repairs. A *repair* removes
-//! records from a standby topic that has diverged, and a *permit* is the stored approval to do so
-//! up to given end offsets. The command first asks for the current end offsets, shows a preview,
-//! and then sends them back as permits. Whether a repair may run is decided elsewhere.
+//! Handles PermitRepairs, with which an operator's command approves repairs. The command first asks
+//! for the current end offsets, shows a preview, and then sends them back as permits. Whether a
+//! repair may run is decided elsewhere.
 
 use std::sync::Arc;
 

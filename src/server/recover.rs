@@ -1,8 +1,7 @@
-//! Handles `truemirror recover`, which retries FAILED partitions and acknowledges *findings*:
-//! problems that `status` reports until an operator has dealt with them. For a mirror without a
-//! pair (a mirror in the opposite direction), it also restarts a *repair* that is waiting for an
-//! operator. A repair removes the records that only a diverged destination topic has. Approving
-//! that removal is a separate request, handled in `permits`.
+//! Handles `truemirror recover`, which retries FAILED partitions and acknowledges the findings that
+//! `status` reports until an operator has dealt with them. For a mirror without a pair, it also
+//! restarts a repair that is waiting for an operator. Approving the removal of records is a
+//! separate request, handled in `permits`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -174,8 +173,8 @@ impl MirrorService {
 
     /// Returns what an operator still has to acknowledge for the topic, if anything:
     /// - writes to the source after mirroring was stopped
-    /// - a rescue topic, which holds the records that a repair removed
-    /// - the removal of the ACLs that block producers on the standby
+    /// - a rescue topic
+    /// - the removal of the standby's write fence
     /// - an incomplete copy, or records that a failover left on the source
     /// - configs that could not be restored when the topic became writable
     /// - records that expired before they were mirrored or saved to a rescue topic

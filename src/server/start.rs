@@ -1,8 +1,6 @@
-//! Handles `truemirror start`, which starts mirroring new topics or *stopped* ones, whose mirroring
-//! was ended to make them writable. It resolves the request's names and patterns, checks that the
-//! mirror may take each topic, and passes the change to the process that writes the mirror's state.
-//! `paired_start` has the additional steps for a *pair*: two mirrors in opposite directions. A
-//! topic is *finished* if `truemirror finish` has ended its mirroring permanently.
+//! Handles `truemirror start`, which starts mirroring new topics or stopped ones. It resolves the
+//! request's names and patterns, checks that the mirror may take each topic, and passes the change
+//! to the mirror's coordinator. `paired_start` has the additional steps for a pair.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,6 @@
-//! Handles a *stop* (a failover), which ends mirroring so that topics become writable on the
-//! destination. If the source is still up, its topics are listed first, so that the stop also
-//! mirrors the *additions*: topics and partitions created since the last metadata refresh.
-//! `domain::failover::additions` and `domain::shard` make the decisions. A *pair* is two mirrors in
-//! opposite directions.
+//! Handles a stop in a failover. If the source is still up, its topics are listed first, so that
+//! the stop also mirrors the topics and partitions created since the last metadata refresh.
+//! `domain::failover::additions` and `domain::shard` make the decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -269,8 +267,7 @@ impl MirrorService {
         additions
     }
 
-    /// Removes the ACLs that block producers (write fences) from the stopped topics, where an
-    /// earlier switch has left them.
+    /// Removes the write fences from the stopped topics, where an earlier switch has left them.
     async fn lift_left_fences(&self, mirror: &str, outcomes: &Outcomes) -> Result<(), CallError> {
         let Some(sources) = &self.sources else {
             return Ok(());

@@ -1,7 +1,6 @@
-//! Handles the request for a *switch*, the planned move of topics to the destination. It records
-//! the switch in the state topic, or only checks it for a dry run; `failover::switch` then runs it.
-//! In a *pair* of mirrors in opposite directions, it first checks that this mirror has the *turn*,
-//! that is, it is the one that currently mirrors the topics.
+//! Handles the request for a switch. It records the switch in the state topic, or only checks it
+//! for a dry run; `failover::switch` then runs it. In a pair, it first checks that this mirror has
+//! the turn.
 
 use std::collections::BTreeSet;
 use std::slice::from_ref;
@@ -202,8 +201,8 @@ async fn read_pair(pairing: &Pairing) -> Result<(), CallError> {
     }
 }
 
-/// Returns the selected topics that are already active on the destination. Fails if there is a
-/// conflict, in which both clusters have been made active for a topic.
+/// Returns the selected topics that are already active on the destination. Fails if a topic has a
+/// conflict.
 ///
 /// Right after a switch in the opposite direction, this mirror has not restarted its topics yet.
 /// They would be mistaken for already switched, or be skipped. This case returns a retriable error,

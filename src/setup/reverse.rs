@@ -125,8 +125,8 @@ fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, Co
     let pair_name = forth.get("pair").and_then(Value::as_str).map(str::to_owned);
     let back = pair_name.unwrap_or_else(|| reverse_mirror_name(name));
 
-    // Suggest truncating a diverged topic only if `destination.takeover` is configured. To truncate
-    // a log, truemirror must briefly join the cluster that loses the records as a broker.
+    // Suggest truncating a diverged topic only if `destination.takeover` is configured. Truncating
+    // a log needs a takeover on the cluster that loses the records.
     let has_takeover = tables
         .get("destination")
         .is_some_and(|table| table.get("takeover").is_some());

@@ -1,6 +1,6 @@
-//! A tool for the benchmark `tests/bench/holes`. It creates source topics with *holes*, offsets
-//! without a visible record. It also provides the baseline for mirroring them: a bare loop that
-//! sends the same requests as truemirror, one at a time, but fetches nothing.
+//! A tool for the benchmark `tests/bench/holes`. It creates source topics with holes. It also
+//! provides the baseline for mirroring them: a bare loop that sends the same requests as
+//! truemirror, one at a time, but fetches nothing.
 //!
 //! `holes source KIND SERVERS TOPIC COUNT RECORD_BYTES NOW_MS` fills a topic:
 //! - `transactions`: COUNT consecutive committed transactions in each partition, each with one

@@ -1,5 +1,5 @@
-//! A microbenchmark for the CPU cost of merging (*joining*) small record batches into larger ones,
-//! by codec and batch size. It needs no broker.
+//! A microbenchmark for the CPU cost of joining small record batches into larger ones, by codec and
+//! batch size. It needs no broker.
 //!
 //! `cargo run --release --features bench --bin joins`
 

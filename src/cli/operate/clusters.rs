@@ -1,7 +1,6 @@
 //! Builds the parts of a command's output that mention the two clusters of its mirror: their names,
 //! the bootstrap address for clients, and suggested `switch` or `failover` command lines. The facts
-//! come from the mirror's verdict, the readiness report that `truemirror status` shows. This file
-//! sends no requests.
+//! come from the mirror's verdict. This file sends no requests.
 
 use truemirror_domain::side::BySide;
 use truemirror_kafka::cluster::tools::quoted;
@@ -46,8 +45,7 @@ impl Clusters {
         self.verdict.has_shared_address
     }
 
-    /// Whether the mirror belongs to a pair (two mirrors in opposite directions) with named
-    /// clusters, so that `--to` identifies it.
+    /// Whether the mirror belongs to a pair with named clusters, so that `--to` identifies it.
     pub(super) fn is_named_pair(&self) -> bool {
         self.is_pair() && self.verdict.destination.given_name().is_some()
     }

@@ -17,8 +17,8 @@ use super::server::ServerArgs;
 /// them.
 const AGE_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Adds the age to `verdict`, the mirror's readiness report. If the process at `listener` did not
-/// provide it, asks the mirror's other processes.
+/// Adds the age to `verdict`. If the process at `listener` did not provide it, asks the mirror's
+/// other processes.
 pub(super) async fn add(verdict: &mut Verdict, listener: &ServerArgs) {
     if verdict.commit_age_seconds.is_some() {
         return;

@@ -1,7 +1,6 @@
-//! Runs `start`, `resume` and `recover`. These commands can make the mirror remove records from a
-//! standby that has diverged (a repair), so they first preview the removals and ask for
-//! confirmation. The running truemirror process, the server, decides whether the request is
-//! allowed.
+//! Runs `start`, `resume` and `recover`. These commands can make the mirror repair a standby, so
+//! they first preview the removals and ask for confirmation. The running truemirror process, the
+//! server, decides whether the request is allowed.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -46,9 +45,9 @@ impl TopicCommand<'_> {
     }
 
     /// Prints the records that would be removed from the topics that a dry run accepts, and asks
-    /// for confirmation if there is a terminal. Scripts need no confirmation. In a pair of mirrors,
-    /// it then stores a permit, an approval for the repairs that it has shown. Sends no dry run if
-    /// the mirror never removes records.
+    /// for confirmation if there is a terminal. Scripts need no confirmation. In a pair, it then
+    /// stores a permit for the repairs that it has shown. Sends no dry run if the mirror never
+    /// removes records.
     async fn confirm_removals(
         &self,
         topics: &[Arc<str>],

@@ -1,6 +1,6 @@
 //! `truemirror describe`: collects the state of every mirrored partition from the running
-//! processes. In a pair (two mirrors in opposite directions), the other site may be the one that is
-//! currently mirroring, and then its processes are asked too. `show` formats the output.
+//! processes. In a pair, the other site may be the one that is currently mirroring, and then its
+//! processes are asked too. `show` formats the output.
 
 use truemirror_readiness::{Depth, Verdict};
 use truemirror_terminal::selection::Selection;
@@ -82,9 +82,9 @@ async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<Str
     Ok(description.text())
 }
 
-/// Requests the readiness report of each mirror; empty if the process provides none. The process
-/// queries the clusters only if that is needed to find the other site's processes, or to check
-/// whether a rescue topic (with the records saved from a diverged standby) still exists.
+/// Requests the verdict of each mirror; empty if the process provides none. The process queries the
+/// clusters only if that is needed to find the other site's processes, or to check whether a rescue
+/// topic still exists.
 async fn request_verdicts(
     listener: &ServerArgs,
     mirror: Option<&str>,

@@ -1,6 +1,5 @@
-//! Fetches a mirror's verdict, the readiness report that `truemirror status` shows, before a
-//! `switch` or a failover (`stop`). Also formats its findings: the individual problems, each with a
-//! remedy. The running truemirror process evaluates the clusters; this file does not.
+//! Fetches a mirror's verdict before a `switch` or a failover (`stop`). Also formats its findings,
+//! each with a remedy. The running truemirror process evaluates the clusters; this file does not.
 
 use std::time::Duration;
 
@@ -25,7 +24,7 @@ const STOP_VERDICT_TIMEOUT: Duration = VERDICT_WAIT.saturating_mul(2);
 /// The pause before asking again while a process is still loading the state topic.
 const LOADING_PAUSE: Duration = Duration::from_millis(250);
 
-/// Requests the readiness report of a process. It is empty if the process runs an older version.
+/// Requests the verdicts of a process. There are none if the process runs an older version.
 pub(super) async fn request_report(
     args: &ServerArgs,
     request: &DescribeReadinessRequest,

@@ -1,6 +1,6 @@
-//! Shows the progress of a switch, the planned move of topics to the other cluster. The switch runs
-//! in the daemon, which keeps its current step in a state record. This file polls that record and
-//! prints each completed step, and has the texts for the outcome. It changes nothing.
+//! Shows the progress of a switch. The switch runs in the daemon, which keeps its current step in a
+//! state record. This file polls that record and prints each completed step, and has the texts for
+//! the outcome. It changes nothing.
 
 use std::time::Duration;
 

@@ -49,8 +49,8 @@ struct PartitionJson<'g> {
     /// Whether an ACL denies Write to all users except superusers. It does so until a switch or
     /// failover.
     write_denied: bool,
-    /// A description of the write fence (ACLs that deny writes) that a switch has set on the
-    /// source, with the command that removes it.
+    /// A description of the write fence that a switch has set on the source, with the command that
+    /// removes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     write_fence: Option<&'g str>,
     /// The topic to which the records that only the destination had were saved, before they were

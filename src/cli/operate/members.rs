@@ -143,8 +143,8 @@ pub(super) fn address_of(member: &MirrorMember) -> Address {
     }
 }
 
-/// Returns the listeners of the processes that run a mirror, as its readiness report `verdict`
-/// names them. The credentials are taken from `known`.
+/// Returns the listeners of the processes that run a mirror, as its `verdict` names them. The
+/// credentials are taken from `known`.
 pub(super) fn listeners_of(verdict: &Verdict, known: &ServerArgs) -> Vec<ServerArgs> {
     let processes = verdict.processes.iter().flatten();
     processes

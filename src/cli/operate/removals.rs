@@ -1,7 +1,6 @@
-//! Previews the repairs that `start`, `resume` or `recover` would trigger. A *repair* truncates or
-//! deletes a destination topic that has diverged from its source. This file requests the preview
-//! from a running truemirror process, which compares the logs, and formats it. It then sends
-//! *permits*: approvals to remove exactly the records that the operator was shown.
+//! Previews the repairs that `start`, `resume` or `recover` would trigger. This file requests the
+//! preview from a running truemirror process, which compares the logs, and formats it. It then
+//! sends permits for exactly the records that the operator was shown.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

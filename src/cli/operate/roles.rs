@@ -1,6 +1,6 @@
 //! Formats the first rows of `truemirror status`: which cluster is active, which is the standby,
-//! whether a switch is ready, and what a failover would lose. All facts come from a `Verdict`, the
-//! readiness report of one mirror.
+//! whether a switch is ready, and what a failover would lose. All facts come from the mirror's
+//! `Verdict`.
 
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::{ClusterState, Finding, LastCommand, Severity, Verdict};
@@ -111,9 +111,8 @@ pub(super) fn direction(verdict: &Verdict) -> String {
     rows.join("\n")
 }
 
-/// Whether it is unknown which cluster of a pair (two mirrors in opposite directions) is active.
-/// That is so if the state topics that could be read show no active topic on the source, and an
-/// unreachable cluster may know more.
+/// Whether it is unknown which cluster of a pair is active. That is so if the state topics that
+/// could be read show no active topic on the source, and an unreachable cluster may know more.
 fn has_unknown_roles(verdict: &Verdict) -> bool {
     verdict.pair.is_some() && verdict.source.active_topics == 0 && verdict.has(Code::ClusterSilent)
 }

@@ -1,7 +1,6 @@
 //! The connection from an operator's command to the listener of a running truemirror process, and
-//! the errors of these commands. It retries while the mirror's coordinator (the truemirror process
-//! that writes the mirror's state) is unavailable, and turns connection failures into advice. It is
-//! generic over the requests that it sends.
+//! the errors of these commands. It retries while the mirror's coordinator is unavailable, and
+//! turns connection failures into advice. It is generic over the requests that it sends.
 
 use std::path::PathBuf;
 use std::sync::Arc;

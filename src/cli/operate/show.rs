@@ -93,7 +93,7 @@ pub(super) fn desired_state_name(desired_state: i8) -> Option<&'static str> {
 pub(super) struct Description<'d> {
     pub(super) gathered: &'d MergedDescriptions,
     pub(super) rows: &'d [Row<'d>],
-    /// The readiness report of each mirror. Empty if the process provided none.
+    /// The verdict of each mirror. Empty if the process provided none.
     pub(super) verdicts: &'d [Verdict],
     pub(super) flags: &'d DescribeFlags,
     /// The lines about mirrors whose partitions only another site can show.
@@ -216,9 +216,8 @@ impl Description<'_> {
         out
     }
 
-    /// Appends each mirror's errors, its running switch, its write fence (ACLs that deny writes on
-    /// the source) and the summary of both mirroring directions. Then appends the processes that
-    /// did not respond.
+    /// Appends each mirror's errors, its running switch, its write fence on the source and the
+    /// summary of both mirroring directions. Then appends the processes that did not respond.
     fn append_mirror_notes(&self, out: &mut String) {
         for mirror in &self.gathered.mirrors {
             let name = &mirror.mirror_name;

@@ -1,6 +1,5 @@
 //! `truemirror status`: shows on one screen which cluster is active, whether a switch is ready, and
-//! what needs attention. Each mirror has a *verdict*, a readiness report whose *findings* are the
-//! individual problems. The verdicts come from a running process, or directly from the clusters if
+//! what needs attention. The verdicts come from a running process, or directly from the clusters if
 //! no process responds. This file only presents them and chooses the exit code.
 
 use std::collections::BTreeSet;

@@ -1,8 +1,7 @@
 //! `truemirror failover`, also called `stop`: stops mirroring topics so that they become writable
 //! on the destination. It shows a preview of the loss, asks for confirmation, sends the request,
 //! and optionally waits for the result. The running truemirror process, the server, decides whether
-//! the stop is allowed, and provides the *verdict*, a readiness report that lists what the failover
-//! may lose.
+//! the stop is allowed, and provides the verdict, which lists what the failover may lose.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -264,8 +263,8 @@ impl TopicCommand<'_> {
         Ok(outcome)
     }
 
-    /// Prints the outcome, and returns true if no topic was rejected. For a pair (two mirrors in
-    /// opposite directions), the output says "failing over" instead of "stopping".
+    /// Prints the outcome, and returns true if no topic was rejected. For a pair, the output says
+    /// "failing over" instead of "stopping".
     fn print_stop(&self, outcome: &ChangeResponse) -> Result<bool, OperateError> {
         if outcome.is_empty() {
             return Ok(true);

@@ -33,7 +33,7 @@ pub(super) struct Approved {
     pub(super) resolved: Resolved,
     pub(super) described: Option<DescribedMirror>,
     /// The destination is already active for all of them. The request is still sent, because a pair
-    /// (two mirrors in opposite directions) stores every failover command in its state.
+    /// stores every failover command in its state.
     pub(super) is_needless: bool,
     /// The source was reachable, so the operator has approved a failover that catches up first.
     pub(super) awaits_source: bool,
@@ -218,7 +218,7 @@ impl<'p> Preview<'p> {
 
         // Right after a switch in the opposite direction, this mirror's state still shows the
         // topics as no longer mirrored, although they are active on its source again. So take the
-        // topics from the readiness report.
+        // topics from the verdict.
         if topics.is_empty() && self.command.clusters.is_pair() {
             topics.extend(self.verdict.topics.iter().map(|name| name.as_str().into()));
         }

@@ -1,7 +1,6 @@
-//! Reports what a completed failover left behind on the source cluster. A failover *stops* the
-//! mirroring of topics. The process that coordinates the mirror then counts the missing records of
-//! each partition and stores this as the topic's *stop result*. This file requests these results
-//! and formats them as text or JSON.
+//! Reports what a completed failover left behind on the source cluster. The mirror's coordinator
+//! counts the missing records of each partition, and stores them in the topic's stop result. This
+//! file requests these results and formats them as text or JSON.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,6 @@
-//! `truemirror switch`: a planned, lossless move of topics to the standby cluster. The command
-//! shows the mirror's verdict, has the switch prepared while the clients run, asks for confirmation
-//! and starts the switch. The daemon performs all the steps; `follow` prints their
-//! progress.
+//! `truemirror switch`: shows the mirror's verdict, has the switch prepared while the clients run,
+//! asks for confirmation and starts the switch. The daemon performs all the steps; `follow` prints
+//! their progress.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -349,8 +348,8 @@ impl SwitchCommand<'_> {
             return Ok(Outcome::Blocked);
         }
 
-        // The dry run found nothing to confirm. The real request is still sent, because a pair (two
-        // mirrors in opposite directions) must store every switch command in its state.
+        // The dry run found nothing to confirm. The real request is still sent, because a pair must
+        // store every switch command in its state.
         if self.needs_consent() {
             result = self.send(Request::Switch).await?.switch;
             if is_running(&result) {

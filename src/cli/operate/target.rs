@@ -1,7 +1,6 @@
 //! Works out which mirror a command applies to, from `--mirror`, `--to` or the current direction of
-//! a pair (two mirrors in opposite directions), and finds a running process for that mirror at
-//! either site. It decides by the *verdicts* of the processes, the readiness reports that also name
-//! each mirror's clusters. It changes nothing.
+//! a pair, and finds a running process for that mirror at either site. It decides by the verdicts
+//! of the processes, which also name each mirror's clusters. It changes nothing.
 
 use truemirror_preflight::survey;
 use truemirror_readiness::{Depth, Report, Verdict};

@@ -1,6 +1,5 @@
 //! One job of `truemirror replay`: sends the records of one rescue topic to the active cluster, and
-//! shows the progress. A *rescue topic* holds records that existed only on a diverged standby, and
-//! were saved before they were removed there. The parent module selects the rescue topics.
+//! shows the progress. The parent module selects the rescue topics.
 
 use std::io::{self, Write};
 use std::sync::Arc;

@@ -1,7 +1,5 @@
-//! `truemirror replay`: sends the records in rescue topics to the active cluster. A *rescue topic*
-//! holds records that existed only on a diverged standby, and were saved before they were removed
-//! there. Rescue topics of the same topic on the same cluster are *siblings*, and may contain the
-//! same records.
+//! `truemirror replay`: sends the records in rescue topics to the active cluster. Rescue topics of
+//! the same topic on the same cluster are *siblings*, and may contain the same records.
 //!
 //! This file selects the rescue topics, asks for confirmation and prints the result.
 //! `truemirror_rescue::replay` reads and sends the records.
@@ -147,7 +145,7 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
 }
 
 /// Fails if producers wrote to the old cluster after mirroring was stopped, and those records are
-/// not in a rescue topic yet. Exit code 0 would claim that the active cluster has all records of
+/// not in a rescue topic yet. Exit code 0 would imply that the active cluster has all records of
 /// the selected topics.
 async fn refuse_late_records(config: &Config, args: &ReplayArgs) -> Result<(), ReplayCommandError> {
     const NAMED_PARTITIONS: usize = 20;

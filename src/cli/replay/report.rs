@@ -1,7 +1,6 @@
-//! Formats the result of `truemirror replay` as text or JSON, and chooses its exit code. The
-//! command sends the records of *rescue topics* to the active cluster. These records existed only
-//! on a diverged standby, and were saved before they were removed there. Each rescue topic gets a
-//! row with its counts, warnings and, once it is safe, the command that deletes it.
+//! Formats the result of `truemirror replay` as text or JSON, and chooses its exit code. Each
+//! rescue topic gets a row with its counts, warnings and, once it is safe, the command that deletes
+//! it.
 
 use std::fmt::Write;
 use std::slice::from_ref;

@@ -288,8 +288,7 @@ impl Direction<'_, '_> {
     }
 }
 
-/// Reads a cluster's state topic, in which truemirror stores when each topic was mirrored, and in
-/// which direction.
+/// Reads a cluster's state topic, to learn when each topic was mirrored, and in which direction.
 async fn states(config: &Config, cluster: &Cluster) -> Result<Option<ReadModel>, ClusterError> {
     let timeout = config.destination.connection.request_timeout;
     let listed = Listed::list(cluster, Topics::All, timeout).await?;

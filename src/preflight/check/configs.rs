@@ -1,10 +1,7 @@
 //! The part of `truemirror check` that asks the destination, with validate-only requests, whether
 //! it accepts the configs of the mirrored topics. It uses the same code as `run`, for three sets of
 //! configs: the overrides that apply while a topic is mirrored, the configs synced from the source,
-//! and the *final* configs that a switch restores.
-//!
-//! A *concession* is something that a topic has to give up because the destination rejects it: a
-//! replica, a config or a batch size.
+//! and the final configs that a switch restores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The part of `truemirror check` that verifies that a diverged topic could be repaired as
 //! `on_divergence` specifies. This needs permissions and broker settings to recreate the topic, and
-//! to first save the records that exist only on the destination to a separate *rescue topic*. The
-//! logs themselves are not compared here.
+//! to first save the records that exist only on the destination to a rescue topic. The logs
+//! themselves are not compared here.
 
 use std::sync::Arc;
 

@@ -1,9 +1,7 @@
-//! The part of `truemirror check` that reports the time and disk space needed to *fill* offsets
-//! that have no record with placeholders, so that the destination's offsets match the source's.
-//! These are the offsets below the source's log start offset (the *prefix*) and *holes*, such as
-//! those left by compaction.
+//! The part of `truemirror check` that reports the time and disk space needed to fill lead-ins,
+//! gaps and holes.
 //!
-//! A prefix above `prefix_limit` fails the check. `survey::cost` computes the estimates.
+//! A lead-in above `prefix_limit` fails the check. `survey::cost` computes the estimates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

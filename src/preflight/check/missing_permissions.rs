@@ -234,8 +234,7 @@ impl CopyUse {
     fn shows_need_for(self, operation: Operation) -> bool {
         match operation {
             ALTER => self.grows,
-            // While a write fence (a Deny ACL) is in place, brokers never report Write, whatever is
-            // granted.
+            // While a write fence is in place, brokers never report Write, whatever is granted.
             WRITE => !self.is_fenced,
             _ => true,
         }

@@ -70,8 +70,7 @@ use super::survey::{self, Connected, MirrorClusters, Remedy, SurveyError};
 /// The label of the rows about a destination without a name.
 const DESTINATION: &str = "destination";
 
-/// The configuration of this site and, if two mirrors run in opposite directions (a *pair*), that
-/// of the other site. A *site* is a cluster with the truemirror processes that write to it.
+/// The configuration of this site and, in a pair, that of the other site.
 pub struct Sites {
     pub own: Config,
     pub other: Option<Config>,

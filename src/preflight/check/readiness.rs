@@ -1,7 +1,6 @@
-//! The part of `truemirror check` that includes the findings of the *readiness report*, which says
-//! whether a switch or failover would work now. `truemirror status` shows it too, and `readiness`
-//! computes it. This file also reports the state of a *pair* (two mirrors in opposite directions),
-//! and whether the listeners of running processes are reachable.
+//! The part of `truemirror check` that includes the findings of the verdict. `truemirror status`
+//! shows it too, and `readiness` computes it. This file also reports the state of a pair, and
+//! whether the listeners of running processes are reachable.
 
 use std::sync::Arc;
 use std::time::Duration;

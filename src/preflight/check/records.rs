@@ -33,8 +33,8 @@ const WITHOUT: &str = "a partition becomes FAILED at its first transaction, comp
                        gap, and a failover that must fence late appends waits for \
                        group.session_timeout instead and logs fenced=false";
 
-/// Checks the permission to write control records, which fill offsets without records and fence
-/// late appends when mirroring stops.
+/// Checks the permission to write control records, which fill offsets without records and serve as
+/// epoch barriers when mirroring stops.
 pub(super) async fn markers(config: &Config, destination: &Connected, report: &mut CheckReport) {
     match access(config, destination).await {
         Ok(MarkerAccess::Allowed) => {

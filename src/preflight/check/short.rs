@@ -158,8 +158,8 @@ fn fold(rows: Vec<&Row>) -> Vec<Entry<'_>> {
         }
     }
 
-    // If two mirrors run in opposite directions, both report the same problems with a cluster or
-    // the configuration file. Merge such identical entries.
+    // Both mirrors of a pair report the same problems with a cluster or the configuration file.
+    // Merge such identical entries.
     let mut entries: Vec<Entry<'_>> = Vec::new();
     for (first, others) in causes {
         let entry = Entry::from_cause(first, &others);

@@ -1,6 +1,5 @@
-//! The part of `truemirror check` that covers the state topic, the internal topic in which
-//! truemirror stores its state. An existing topic must be writable and correctly configured. For a
-//! missing one, the creation is only validated.
+//! The part of `truemirror check` that covers the state topic. An existing topic must be writable
+//! and correctly configured. For a missing one, the creation is only validated.
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
-//! The part of `truemirror check` that covers `[destination.takeover]`. In a takeover, truemirror
-//! briefly joins the destination cluster as a broker to skip offsets or truncate a log. This tests
-//! whether it could join, without registering a broker.
+//! The part of `truemirror check` that covers `[destination.takeover]`. It tests whether truemirror
+//! could join the cluster, without registering a broker.
 
 use truemirror_config::Destination;
 use truemirror_takeover::Takeover;

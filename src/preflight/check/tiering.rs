@@ -1,7 +1,6 @@
 //! The part of `truemirror check` that covers tiered storage. It warns if a topic is tiered on the
 //! source but not on the destination, which then needs more disk. It also reports topics that are
-//! tiered on the destination. truemirror can briefly join a cluster as a broker to skip offsets or
-//! truncate a log (a *takeover*), but in those topics it can neither skip offsets nor truncate
+//! tiered on the destination. In those topics, a takeover can neither skip offsets nor truncate
 //! uploaded records.
 
 use truemirror_domain::topics::tiering::{TIERING_PATTERNS, is_tiered};

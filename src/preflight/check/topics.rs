@@ -173,8 +173,8 @@ async fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport)
     let label = mirror.name.as_str();
     let filter = &mirror.topics.filter;
 
-    // If two mirrors run in opposite directions and have never run, only one of the clusters has
-    // the topics. So a match on the destination counts too.
+    // If a pair has never run, only one of the clusters has the topics. So a match on the
+    // destination counts too.
     let mut names: Vec<_> = source.topics.keys().collect();
     if mirror.pair.is_some() && clusters.states.mirrors().is_empty() {
         names.extend(clusters.destination.listing.topics.keys());

@@ -1,7 +1,7 @@
 //! The part of `truemirror check` that warns about partitions with too many transactions per second
-//! to be mirrored in time. Each transaction marker leaves a *hole*, an offset without a visible
-//! record, and filling a hole costs round trips to the destination. This samples the current
-//! transaction rate and compares it with the round-trip time. It writes nothing.
+//! to be mirrored in time. Each transaction marker leaves a hole, and filling a hole costs round
+//! trips to the destination. This samples the current transaction rate and compares it with the
+//! round-trip time. It writes nothing.
 
 use std::cmp::Reverse;
 use std::ops::Range;

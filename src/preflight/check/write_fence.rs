@@ -1,7 +1,6 @@
-//! The part of `truemirror check` that covers the *write fence*, the Deny ACLs that keep producers
-//! from writing to the standby. The mirror must be able to create the fence on its destination. It
-//! must also be able to take charge of a fence that a switch created there, when that cluster was
-//! still the active one. No ACL is changed.
+//! The part of `truemirror check` that covers the write fence. The mirror must be able to create
+//! the fence on its destination. It must also be able to take charge of a fence that a switch
+//! created there, when that cluster was still the active one. No ACL is changed.
 
 use std::sync::Arc;
 

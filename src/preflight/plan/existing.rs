@@ -1,7 +1,7 @@
 //! The part of `truemirror plan` that covers topics that already exist on the destination before
 //! they are mirrored. Depending on their records and on `on_divergence`, `run` continues, rejects,
-//! truncates or recreates them. The last two are a *repair*, which removes records.
-//! [`truemirror_removal`] compares the records.
+//! truncates or recreates them. The last two are a repair. [`truemirror_removal`] compares the
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{Discriminant, discriminant};

@@ -1,6 +1,5 @@
-//! The part of `truemirror plan` that lists topics where it would take notable time to *fill* the
-//! offsets that have no record (below the log start offset, or compacted away) with placeholders,
-//! as identical offsets require. `survey::cost` computes the estimates.
+//! The part of `truemirror plan` that lists topics where it would take notable time to fill the
+//! offsets that have no record. `survey::cost` computes the estimates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

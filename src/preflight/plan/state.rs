@@ -1,5 +1,5 @@
-//! The part of `truemirror plan` that covers truemirror's internal state topic: how it would be
-//! created, or why the existing topic is unusable. The creation is only validated.
+//! The part of `truemirror plan` that covers the state topic: how it would be created, or why the
+//! existing topic is unusable. The creation is only validated.
 
 use truemirror_config as config;
 

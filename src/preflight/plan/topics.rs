@@ -1,7 +1,5 @@
 //! The part of `truemirror plan` that lists the topics that `run` would create or add partitions
-//! to, and the configs that it would set. A *held* config is one that truemirror overrides while
-//! the topic is mirrored, such as `retention.ms`, and restores on a switch or failover.
-//! `domain::topics::desired` makes these decisions.
+//! to, and the configs that it would set or hold. `domain::topics::desired` makes these decisions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The part of `truemirror plan` that lists mirrored topics that `mirror.topics` no longer selects.
 //! Depending on `on_unselected`, `run` permanently stops mirroring them or keeps them read-only.
-//! truemirror's internal state topic has all the facts, so no request is sent.
+//! The state topic has all the facts, so no request is sent.
 
 use truemirror_config::OnUnselected;
 use truemirror_domain::state_topic::state::DesiredState;

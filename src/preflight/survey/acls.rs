@@ -117,8 +117,7 @@ fn changes(
         paired: pairing.and_then(Pairing::acls),
     });
 
-    // truemirror creates Deny ACLs of its own (*fences*) to keep clients off the standby cluster,
-    // and these are not synced. An ACL that another mirror also syncs is not removed.
+    // truemirror's own fences are not synced. An ACL that another mirror also syncs is not removed.
     if changes.create.iter().any(may_be_fence) {
         changes.create = &changes.create - &clusters.states.fence_rules(source_states);
     }

@@ -1,10 +1,8 @@
 //! Estimates the time and disk space needed to reproduce the source's offsets that have no record,
 //! per topic and in total, and suggests a faster method if there is one.
 //!
-//! Such offsets form a *prefix* (below the log start offset), a *gap* (expired before they were
-//! mirrored) or *holes* (compaction, transactions). They are filled with control records, filled in
-//! *bulk* with placeholder records (*fillers*), or skipped in a *takeover*, where truemirror
-//! briefly acts as a broker. [`choose`] picks among these, as it does for `run`.
+//! Lead-ins, gaps and holes are filled with control records, filled in bulk, or skipped in a
+//! takeover. [`choose`] picks among these, as it does for `run`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,11 +35,11 @@ pub struct TopicCost {
     pub topic: Arc<str>,
     pub time: Duration,
     /// The source's log start offset is above the end of the destination's log in some partition,
-    /// so there is a prefix or a gap to fill.
+    /// so there is a lead-in or a gap to fill.
     pub has_prefix: bool,
     /// The description for the operator.
     pub found: String,
-    /// The remedy, if `run` would fail a partition because its prefix exceeds `prefix_limit`.
+    /// The remedy, if `run` would fail a partition because its lead-in exceeds `prefix_limit`.
     pub refusal: Option<String>,
 }
 
@@ -318,7 +316,7 @@ impl Setup {
         }
     }
 
-    /// Returns the remedy for a prefix that exceeds `prefix_limit`. Of the `faster` methods it
+    /// Returns the remedy for a lead-in that exceeds `prefix_limit`. Of the `faster` methods it
     /// offers only a takeover.
     fn limit_remedy(&self, prefix: &Part, faster: &[(Method, Duration)]) -> String {
         let offsets = prefix.fill_range.missing;
@@ -333,7 +331,7 @@ impl Setup {
         }
     }
 
-    /// The longest prefix, if it exceeds `prefix_limit`. The limit does not apply to gaps.
+    /// The longest lead-in, if it exceeds `prefix_limit`. The limit does not apply to gaps.
     fn above_limit<'t>(&self, topic: &'t TopicRanges) -> Option<&'t Part> {
         let limit = u64::try_from(self.fill.longest_prefix()).unwrap_or(0);
         let parts = topic.parts.iter();

@@ -9,8 +9,7 @@ use truemirror_kafka::admin::{ConfigEntry, Configs, NewTopic, creatable_topic, d
 use super::MirrorClusters;
 
 /// Returns the defaults, or `None` if they cannot be read. `run` derives them from the configs of
-/// truemirror's internal state topic. If that topic does not exist yet, a validate-only creation
-/// reveals them.
+/// the state topic. If that topic does not exist yet, a validate-only creation reveals them.
 pub(super) async fn destination_defaults(clusters: &MirrorClusters<'_>) -> Option<Configs> {
     let destination = clusters.destination;
     let name: Arc<str> = clusters.config.state.topic.as_str().into();

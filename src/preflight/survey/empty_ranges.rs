@@ -1,10 +1,8 @@
-//! Finds the offset ranges without records that a mirror still has to fill or skip, so that `cost`
-//! can estimate the time. A *prefix* lies below the source's log start offset, a *gap* has expired
-//! before it was mirrored, and *holes* come from compaction or transactions.
+//! Finds the lead-ins, gaps and holes that a mirror still has to fill or skip, so that `cost` can
+//! estimate the time.
 //!
-//! Holes in a compacted topic can be filled in *bulk*, with placeholder records that the log
-//! cleaner removes, but only up to the *horizon*: the latest timestamp at which the cleaner may
-//! compact them.
+//! Holes in a compacted topic can be filled in bulk, but only up to the *horizon*: the latest
+//! timestamp at which the log cleaner may compact the fillers.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -42,7 +40,7 @@ pub(super) struct Part {
     pub(super) partition: i32,
     pub(super) fill_range: FillRange,
     /// Only for holes: the topic is compacted and is being mirrored for the first time, so the log
-    /// cleaner can remove the placeholder records of a bulk fill.
+    /// cleaner can remove the fillers of a bulk fill.
     pub(super) is_cleanable: bool,
     /// The number of offsets that are left to copy.
     pub(super) source_offsets: i64,
@@ -55,8 +53,8 @@ pub(super) struct TopicRanges {
     pub(super) partitions: u32,
     /// The replication factor at the destination.
     pub(super) replicas: u32,
-    /// The destination topic uses tiered storage. truemirror then cannot skip offsets by briefly
-    /// joining the cluster as a broker, and has to fill them.
+    /// The destination topic uses tiered storage. truemirror then cannot skip offsets in a
+    /// takeover, and has to fill them.
     pub(super) is_tiered: bool,
     pub(super) parts: Vec<Part>,
     /// The percentage of offsets after the horizon, which a bulk fill cannot cover. It is measured
@@ -79,7 +77,7 @@ type EndsOf = HashMap<TopicPartition, Result<Ends, EndsError>>;
 /// The part of a source log that is not mirrored yet.
 pub(super) struct UncopiedLog {
     pub(super) name: TopicPartition,
-    /// The prefix or the gap before the source's log start offset.
+    /// The lead-in or the gap before the source's log start offset.
     pub(super) skipped: Option<Part>,
     pub(super) range: Range<i64>,
 }
@@ -209,7 +207,7 @@ pub(super) async fn read(
 }
 
 /// Returns the range between the end of the destination's log and the source's log start offset. It
-/// is a prefix if the partition is mirrored for the first time, and otherwise a gap.
+/// is a lead-in if the partition is mirrored for the first time, and otherwise a gap.
 fn up_to_log_start(
     clusters: &MirrorClusters<'_>,
     name: &TopicPartition,

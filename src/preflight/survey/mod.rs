@@ -239,8 +239,7 @@ pub struct MirrorClusters<'p> {
     pub mirror: &'p Mirror,
     pub source: &'p Connected,
     pub destination: &'p Connected,
-    /// The content of truemirror's internal state topic on the destination; empty if that topic
-    /// does not exist.
+    /// The content of the state topic on the destination; empty if that topic does not exist.
     pub states: &'p ReadModel,
     /// The state topic of the source. See [`state::of_source`].
     pub upstream: &'p Upstream,

@@ -1,6 +1,5 @@
-//! Estimates how many offsets of the source's topics are *holes*, which have no visible record
-//! because of compaction or transactions. It extrapolates from a few small fetches rather than
-//! reading whole logs. `cost` turns the result into a time estimate.
+//! Estimates how many offsets of the source's topics are holes. It extrapolates from a few small
+//! fetches rather than reading whole logs. `cost` turns the result into a time estimate.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

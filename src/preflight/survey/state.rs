@@ -1,6 +1,6 @@
-//! Inspects truemirror's internal state topic for `check` and `plan`. It reads the topic's content,
-//! checks the partitions and configs of an existing topic, and validates the creation of a missing
-//! one without creating it.
+//! Inspects the state topic for `check` and `plan`. It reads the topic's content, checks the
+//! partitions and configs of an existing topic, and validates the creation of a missing one without
+//! creating it.
 
 use std::sync::Arc;
 

@@ -1,9 +1,6 @@
 //! Works out what `run` would do with each topic of a mirror: create it, keep it, skip it or reject
 //! it. It reads the configs on both clusters and applies the decisions of `domain::topics`.
 //! Creations are only validated. `check` and `plan` report the result.
-//!
-//! A topic's *copy* is the topic on the destination. A *pair* is two mirrors in opposite
-//! directions, of which only one replicates a given topic at a time.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;

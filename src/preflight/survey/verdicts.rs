@@ -1,6 +1,5 @@
-//! Produces the readiness report (the *verdict*) of each mirror when no truemirror process is
-//! available to ask. It connects to the clusters directly, reads truemirror's internal state topic
-//! on each, and runs the rules of `readiness`.
+//! Produces the verdict of each mirror when no truemirror process is available to ask. It connects
+//! to the clusters directly, reads the state topic on each, and runs the rules of `readiness`.
 
 use std::sync::Arc;
 use std::time::Duration;

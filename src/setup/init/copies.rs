@@ -125,9 +125,9 @@ fn report_dropped(
 }
 
 /// Returns the lines that say which of `topics`, which both clusters have, can be reused. `rows`
-/// are the result of `truemirror plan`. `start_advice` is given only for a pair (mirrors in both
-/// directions), which does not start such topics automatically. It ends with a command, to which
-/// this function appends the topics.
+/// are the result of `truemirror plan`. `start_advice` is given only for a pair, which does not
+/// start such topics automatically. It ends with a command, to which this function appends the
+/// topics.
 fn verdicts(topics: &[&str], rows: &[Row], start_advice: Option<&str>) -> Vec<String> {
     let mut waiting = Vec::new();
     let mut continued = Vec::new();

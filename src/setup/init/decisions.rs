@@ -1,8 +1,6 @@
-//! The sentences that explain what `truemirror init` has decided: the *repair* policy (what happens
-//! to a standby topic that has diverged), the *write fence* (ACLs that keep producers off the
-//! standby), ACL sync and the handling of new topics. The same text appears as comments in the
-//! generated file and in the summary on the screen. A *pair* is a configuration with mirrors in
-//! both directions.
+//! The sentences that explain what `truemirror init` has decided: the repair policy, the write
+//! fence, ACL sync and the handling of new topics. The same text appears as comments in the
+//! generated file and in the summary on the screen.
 
 use std::collections::BTreeSet;
 
@@ -123,9 +121,8 @@ pub(super) fn new_topics(draft: &Draft) -> String {
     }
 }
 
-/// Returns a warning about the port on which truemirror serves the other brokers while it briefly
-/// joins the cluster as a broker (a takeover). `None` if takeovers are not configured, or if client
-/// certificates protect the port.
+/// Returns a warning about the port on which truemirror serves the other brokers during a takeover.
+/// `None` if takeovers are not configured, or if client certificates protect the port.
 pub(super) fn takeover_port(cluster: &Detected) -> Option<String> {
     let name = &cluster.name;
     let keys = cluster.takeover.as_ref()?;

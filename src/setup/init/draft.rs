@@ -35,8 +35,8 @@ pub(super) struct Detected {
     pub(super) has_tiered_storage: bool,
     /// Whether truemirror could join this cluster as a broker.
     pub(super) takeover_support: Support,
-    /// The settings with which truemirror may briefly join this cluster as a broker (a takeover).
-    /// `None` if truemirror works without access to its controllers.
+    /// The settings for takeovers on this cluster. `None` if truemirror works without access to its
+    /// controllers.
     pub(super) takeover: Option<TakeoverKeys>,
 }
 

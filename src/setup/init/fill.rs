@@ -1,7 +1,5 @@
-//! The step of `truemirror init` that prints how long a new mirror will take to *fill* the source's
-//! offsets that have no record (expired or compacted away). The destination's log must be advanced
-//! past these offsets too, so that all records keep their offsets. `survey::cost` computes the
-//! estimate.
+//! The step of `truemirror init` that prints how long a new mirror will take to fill the source's
+//! offsets that have no record. `survey::cost` computes the estimate.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

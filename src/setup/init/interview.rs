@@ -222,8 +222,7 @@ pub(super) fn draft(
 }
 
 /// Decides, for each cluster that can be the standby, whether truemirror gets access to its KRaft
-/// controllers. With that it can briefly join the cluster as a broker, to skip offsets or truncate
-/// a log.
+/// controllers, which takeovers need.
 pub(super) async fn choose_controllers(
     drafts: &mut [Draft],
     destination: &mut Detected,

@@ -92,7 +92,7 @@ impl Missing<'_> {
     }
 
     /// Prompts for `[destination.takeover.tls]`: the certificate that truemirror presents to the
-    /// other brokers while it briefly joins the cluster as a broker.
+    /// other brokers during a takeover.
     pub(super) fn ask_for_server_certificate(&mut self) -> Result<(), InitError> {
         let question = "Certificate file for that host, trusted by the brokers (PEM)";
         self.ask_for_key("cert_file", question, None)?;

@@ -201,9 +201,8 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     Ok(wants_check.then_some(config))
 }
 
-/// Parses `text` as the truemirror process at each site will. A site is a cluster with its
-/// processes. There are two for a pair (mirrors in both directions), and otherwise only the
-/// destination.
+/// Parses `text` as the truemirror process at each site will. There are two sites for a pair, and
+/// otherwise only the destination.
 fn sites<'a>(
     path: &Path,
     text: &str,

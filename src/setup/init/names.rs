@@ -1,6 +1,6 @@
 //! How `truemirror init` refers to a cluster, its controllers and its takeover port in prompts, in
-//! the names of password files, and in command-line flags. In a *takeover*, truemirror briefly
-//! joins the cluster as a broker, and the other brokers connect to that port.
+//! the names of password files, and in command-line flags. The takeover port is the one to which
+//! the other brokers connect.
 
 use std::fmt;
 

@@ -1,7 +1,5 @@
 //! Builds the "Next steps" text at the end of `truemirror init`: the commands that grant
-//! permissions, check the clusters and start the daemon, and the address of each status page. A
-//! *site* is a cluster with the truemirror process beside it. A *pair* has mirrors in both
-//! directions, and so two sites.
+//! permissions, check the clusters and start the daemon, and the address of each status page.
 
 use std::path::Path;
 
@@ -113,10 +111,10 @@ fn grants(file: &str, drafts: &[Draft], destination: &Detected) -> Option<Step> 
         return None;
     }
 
-    // `--for switch` adds the permissions for a planned move to the standby, such as for the ACLs
-    // that block producers. A pair gets those without the flag. A copy with a topic prefix does not
-    // need them, because it is not meant to replace its original. A migration always gets the flag,
-    // because it also reveals the topics that the migration leaves out.
+    // `--for switch` adds the permissions for a switch, such as for the write fence. A pair gets
+    // those without the flag. A copy with a topic prefix does not need them, because it is not
+    // meant to replace its original. A migration always gets the flag, because it also reveals the
+    // topics that the migration leaves out.
     let needs_flag = |draft: &Draft| {
         let settings = &draft.settings;
         settings.is_migration || (!settings.is_pair && settings.prefix.is_none())

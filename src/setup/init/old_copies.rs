@@ -1,7 +1,7 @@
-//! When `truemirror init` replaces MirrorMaker 2 with a pair (mirrors in both directions), this
-//! computes the patterns that exclude MirrorMaker's prefixed topics. Both mirrors select topics
-//! with the same patterns. So the reverse mirror would otherwise treat `east.orders` on the standby
-//! as a new topic, and mirror it into the production cluster.
+//! When `truemirror init` replaces MirrorMaker 2 with a pair, this computes the patterns that
+//! exclude MirrorMaker's prefixed topics. Both mirrors select topics with the same patterns. So the
+//! reverse mirror would otherwise treat `east.orders` on the standby as a new topic, and mirror it
+//! into the production cluster.
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,6 @@
 //! Generates the site-specific parts of the configuration file that `truemirror init` writes: the
 //! policy for a standby topic that has diverged, controller access for takeovers, and ports. `text`
 //! assembles the whole file.
-//!
-//! A *site* is a cluster with the truemirror process beside it, and a *pair* has mirrors in both
-//! directions. In a *takeover*, truemirror briefly joins a cluster as a broker to skip offsets or
-//! truncate a log.
 
 use truemirror_config::{HTTP_BIND, LISTENER_BIND};
 

@@ -1,6 +1,6 @@
 //! The settings of `[destination.takeover]` that `truemirror init` collects for one cluster, and
-//! their TOML form. They let truemirror briefly join the cluster as a broker: controller addresses,
-//! a broker ID, and the port that the other brokers connect to.
+//! their TOML form. They are the controller addresses, a broker ID, and the port that the other
+//! brokers connect to.
 
 use truemirror_config::{ConfigErrors, Takeover};
 use truemirror_domain::address::Address;

@@ -22,8 +22,7 @@ pub(super) fn configuration(destination: &Detected, mirrors: &[Draft]) -> String
         .map(|(id, node)| format!("{id} at {}", node.address))
         .collect();
 
-    // The takeover settings let truemirror join a cluster as a broker. In a pair (mirrors in both
-    // directions), each cluster has them in its own `[site]` section instead.
+    // In a pair, each cluster has its takeover settings in its own `[site]` section instead.
     let is_pair = mirrors.iter().any(|draft| draft.settings.is_pair);
     let takeover = if is_pair {
         String::new()

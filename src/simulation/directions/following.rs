@@ -1,14 +1,13 @@
-//! Model-checks `truemirror follow`, which points a shared address at the active one of two
-//! clusters that are mirrored in both directions (a *pair*). It extends the parent module's search
-//! over all orders of events with a *follower*, the process of that command. The follower may poll
-//! either *site* (a cluster with its truemirror process) at any moment. The sites' answers and the
-//! follower are the real code. The invariants:
+//! Model-checks `truemirror follow`, which points a shared address at the active cluster of a pair.
+//! It extends the parent module's search over all orders of events with the follower, which may
+//! poll either site at any moment. The sites' answers and the follower are the real code. The
+//! invariants:
 //!
 //! 1. A site names its own cluster as active only while that is writable, and has no ACL of
 //!    truemirror that blocks producers.
 //! 2. The follower never returns to an older choice.
 //! 3. Once the daemons have nothing left to do, it points at the cluster of the operator's last
-//!    switch or failover, or reports a conflict (both clusters were made active).
+//!    switch or failover, or reports a conflict.
 //! 4. Once the operator has resolved all conflicts, it points at that cluster.
 //!
 //! The model has one topic, so the invariants are about the answer for each topic, however long its
@@ -111,8 +110,8 @@ impl Followed {
         let answers = Vec::from_iter(sites.iter().filter_map(|site| self.answer(*site)));
         for SiteAnswer { site, answer } in &answers {
             let own = &self.world.sites[*site];
-            // Once the state topic is lost, the site cannot tell its own ACL that blocks producers
-            // from an administrator's ACL.
+            // Once the state topic is lost, the site cannot tell its own write fence from an
+            // administrator's ACL.
             let has_fence = own.is_fenced && !self.has_lost_state_topic;
             if answer.state == State::Active(*site) && (has_fence || own.stored.is_unfinished()) {
                 return Err(NAMES_UNWRITABLE);

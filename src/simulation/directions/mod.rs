@@ -1,8 +1,6 @@
-//! A model checker for the direction of a *pair*: two mirrors in opposite directions, of which only
-//! one may replicate a topic at a time. It searches all orders of events for one topic, two sites
-//! (each a cluster with its truemirror process), and a few *commands* (switches and failovers) and
-//! faults. The code that plans the direction and decides on changes to the state topic is the real
-//! code.
+//! A model checker for the direction of a pair. It searches all orders of events for one topic, two
+//! sites, and a few *commands* (switches and failovers) and faults. The code that plans the
+//! direction and decides on changes to the state topic is the real code.
 //!
 //! No step is ever forced, so a dead site, a network partition and a stale view are all just orders
 //! in which some steps come late or never. The invariants:

@@ -1,7 +1,6 @@
-//! Models how truemirror 0.3.0 decides which of two mirrors in opposite directions replicates a
-//! topic, so that the model checker can test mixed versions. That version records no switches or
-//! failovers. It only compares the sequence numbers of *turns*, the periods in which one mirror
-//! replicates the topic.
+//! Models how truemirror 0.3.0 decides which mirror of a pair replicates a topic, so that the model
+//! checker can test mixed versions. That version records no switches or failovers. It only compares
+//! the sequence numbers of turns.
 //!
 //! `ours` and `theirs` are the topic's state records at this site and at the other one.
 

@@ -1,6 +1,5 @@
-//! The state of one site in the model checker for a pair of mirrors in opposite directions: its
-//! cluster's log and ACLs, its state topic, and the memory of its truemirror process. The model has
-//! a single topic.
+//! The state of one site in the model checker for a pair: its cluster's log and ACLs, its state
+//! topic, and the memory of its truemirror process. The model has a single topic.
 
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
@@ -173,8 +172,8 @@ pub(super) struct Log {
     pub(super) records: Vec<u8>,
 }
 
-/// An attempt to start mirroring the topic. The process first writes a *claim*, which announces its
-/// intent, then reads the other site's state topic, and then starts or withdraws the claim.
+/// An attempt to start mirroring the topic. The process first writes a claim, then reads the other
+/// site's state topic, and then starts or withdraws the claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Take {
     pub(super) is_by_operator: bool,

@@ -1,10 +1,7 @@
-//! The state transitions of the model checker for a pair of mirrors in opposite directions. Each
-//! event is one atomic step of a daemon, an operator or an application, and either gives a new
-//! state or violates an invariant.
+//! The state transitions of the model checker for a pair. Each event is one atomic step of a
+//! daemon, an operator or an application, and either gives a new state or violates an invariant.
 //!
-//! A *site* is a cluster with its daemon, and its mirror replicates into it. A *command* is a
-//! switch or failover, and a *turn* is a period in which one mirror replicates the topic. Before a
-//! mirror starts a turn, it announces that with a *claim* in its state topic.
+//! Each site has one daemon, and its mirror replicates into that site's cluster.
 
 use std::sync::Arc;
 
@@ -66,7 +63,7 @@ pub(super) enum Event {
     StoreCommands,
     Claim,
     Copy,
-    /// The daemon adds the ACLs that block producers on the standby.
+    /// The daemon adds the write fence on the standby.
     Fence,
     /// The daemon removes the records that only the standby has.
     Repair,

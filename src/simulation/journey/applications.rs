@@ -148,7 +148,7 @@ impl Applications {
 
     /// Takes a snapshot of the active cluster's consumer offsets, which later commits keep up to
     /// date. The offsets are tracked here because the reverse mirror can overwrite them on the
-    /// cluster before a switch (a planned move to the other cluster) has ended.
+    /// cluster before a switch has ended.
     pub(super) fn track_committed_offsets(&mut self) {
         self.last_committed_offsets = commits(&self.cluster);
     }
@@ -594,7 +594,7 @@ impl Applications {
 
     fn commit(&mut self, group: usize, partition: &TopicPartition, offset: i64) {
         // Once ACLs deny writes to the topic, a newly committed offset is not guaranteed to
-        // survive: the planned move to the other cluster may already have synced the final offsets.
+        // survive: the switch may already have synced the final offsets.
         if self.is_fenced(partition) {
             return;
         }

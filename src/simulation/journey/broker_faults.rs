@@ -1,6 +1,6 @@
 //! Injects leader elections, single broker outages and failed disks into simulated clusters with
-//! several brokers. About half of the takeovers (in which truemirror briefly joins a cluster as a
-//! broker) are hit by such a fault. The faults never lose a record or stop the last broker.
+//! several brokers. About half of the takeovers are hit by such a fault. The faults never lose a
+//! record or stop the last broker.
 
 use std::time::Duration;
 

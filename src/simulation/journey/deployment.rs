@@ -360,8 +360,8 @@ impl Deployment {
         async move { grants(&config, &options).await.script }
     }
 
-    /// Returns the readiness reports (verdicts) that `status --json` prints when no process
-    /// responds. The command then reads the clusters itself, using the configuration file.
+    /// Returns the verdicts that `status --json` prints when no process responds. The command then
+    /// reads the clusters itself, using the configuration file.
     pub(super) fn verdicts_without_process(&self) -> impl Future<Output = Vec<Value>> + use<> {
         let config = self.config(self.processes[0].port);
         async move {

@@ -1,7 +1,5 @@
 //! Checks after each change to a simulated cluster that no consumer of a MIRRORING or STOPPED
-//! partition can see a *filler*, a placeholder record with which truemirror fills an empty offset.
-//! It reads the logs directly, and also the state topic, in which truemirror stores the state of
-//! each mirrored partition.
+//! partition can see a filler. It reads the logs and the state topic directly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -97,8 +95,8 @@ impl Watch {
             }
 
             match value.state {
-                // The offsets below the source's log start offset are still being filled. Users see
-                // this partition as LOG_TRUNCATION, not as MIRRORING.
+                // The lead-in is still being filled. Users see this partition as LOG_TRUNCATION,
+                // not as MIRRORING.
                 PartitionState::Mirroring if stage == FillStage::Prefix => continue,
                 PartitionState::Mirroring => {
                     self.was_mirroring.insert(key.clone());
@@ -111,9 +109,8 @@ impl Watch {
             }
 
             assert_eq!(stage, FillStage::None, "{name} is {}", value.state);
-            // The offsets below the source's log start offset are filled with empty records. These
-            // can remain if mirroring is stopped before the partition has ever been MIRRORING, and
-            // a fault disturbs that stop.
+            // The lead-in is filled with empty records. These can remain if mirroring is stopped
+            // before the partition has ever been MIRRORING, and a fault disturbs that stop.
             let may_keep_prefix = !self.was_mirroring.contains(key);
 
             let mut shown = partition.log.committed().into_iter();

@@ -1,8 +1,7 @@
-//! Checks in the end-to-end simulation that the CLI tells the truth. It runs `status`, `switch` (a
-//! planned move to the standby cluster) and `stop` (which ends mirroring and makes the topics
-//! writable). It compares what they say about data loss, readiness and remedies (the commands that
-//! `status` advises) with the actual state of the simulated clusters. Each false statement is
-//! recorded as an *objection*, which fails the test at its end.
+//! Checks in the end-to-end simulation that the CLI tells the truth. It runs `status`, `switch` and
+//! `stop`. It compares what they say about data loss, readiness and remedies with the actual state
+//! of the simulated clusters. Each false statement is recorded as an *objection*, which fails the
+//! test at its end.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

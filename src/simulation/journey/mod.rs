@@ -5,15 +5,12 @@
 //! network and the clocks are in memory. The clock stands still while there is work, so a journey
 //! of minutes takes a fraction of a second. The same seed always produces the same journey.
 //!
-//! A *pair* is two mirrors in opposite directions, and a *switch* is a planned move to the other
-//! cluster. To keep offsets identical, truemirror *fills* the offsets that have no record.
-//!
 //! | file | content |
 //! |---|---|
 //! | `runbook` | the operator's steps, and the checks after each step |
 //! | `runbook/switches` | the same for a pair: switches, and a forgotten producer |
 //! | `runbook/living_cluster` | a failover of a pair while producers stay on the old cluster |
-//! | `runbook/old_sources` | the same for logs with prefixes, holes and gaps, under each `method` |
+//! | `runbook/old_sources` | the same for logs with lead-ins, holes and gaps, under each `method` |
 //! | `runbook/cut_paths` | the same for three hosts with a faulty network |
 //! | `runbook/one_way` | a mirror with a prefix or a late start |
 //! | `runbook/lost_work` | a disaster under applications that read one topic and write another |

@@ -1,6 +1,6 @@
-//! The guarantees that the end-to-end simulation checks between a source cluster and its mirror
-//! (the *copy*): identical records at identical offsets, synced consumer offsets, and restored
-//! configs. It reads the simulated clusters directly, not through truemirror.
+//! The guarantees that the end-to-end simulation checks between a source cluster and its copy:
+//! identical records at identical offsets, synced consumer offsets, and restored configs. It reads
+//! the simulated clusters directly, not through truemirror.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,9 +1,6 @@
 //! Parses the output of truemirror's commands in the end-to-end simulation: the stated data loss,
-//! readiness, the result of `stop` (which ends mirroring and makes topics writable), and the
-//! suggested remedies. `judge` checks whether they are true.
-//!
-//! `status` prints one *verdict* for each mirror. It says whether the mirror is ready for a
-//! *switch* (a planned move to its destination), and lists its problems as *findings*.
+//! readiness, the result of `stop`, and the suggested remedies. `judge` checks whether they are
+//! true.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -234,7 +231,7 @@ pub(super) fn remedies_in_status(verdicts: &[Value]) -> BTreeSet<Remedy> {
 }
 
 /// Returns the message with which a command was rejected. A timeout does not count, nor does a
-/// failure to reach a truemirror process or the process that coordinates the mirror.
+/// failure to reach a truemirror process or the mirror's coordinator.
 pub(super) fn refusal(command: &Outcome) -> Option<String> {
     let passes =
         |code: ErrorCode| code.is_coordinator_error() || code == ErrorCode::REQUEST_TIMED_OUT;

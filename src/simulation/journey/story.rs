@@ -1,6 +1,6 @@
 //! The *story* of one end-to-end simulation: its events and the logs of all its processes, as one
 //! text. Checks search it for warnings, and it is printed when a single seed is run. It also
-//! collects the false statements of commands (*objections*).
+//! collects the objections of `judge`.
 
 use std::fmt;
 use std::io::{self, Write};

@@ -43,8 +43,7 @@ impl ExpectedRecords {
 pub(super) struct PlacedRecord {
     pub(super) partition: TopicPartition,
     pub(super) offset: i64,
-    /// The unique number that the applications give each record. `None` for a placeholder record,
-    /// with which truemirror fills an empty offset.
+    /// The unique number that the applications give each record. `None` for a filler.
     number: Option<u64>,
     timestamp: i64,
 }

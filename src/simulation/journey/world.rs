@@ -1,6 +1,6 @@
-//! The environment of an end-to-end simulation (*journey*): its clusters, mirrors and applications,
-//! and the random events that can hit them at any moment, such as kills, retention and compaction.
-//! `runbook` has the operator's actions.
+//! The environment of a journey: its clusters, mirrors and applications, and the random events that
+//! can hit them at any moment, such as kills, retention and compaction. `runbook` has the
+//! operator's actions.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use crate::kafka::{Cleaner, Configs, Kafka, State};
 /// Each cluster picks its number of brokers at random from these.
 const BROKERS: [i32; 5] = [1, 1, 1, 2, 3];
 
-/// Phrases in the event log (the *story*) that mark events which can make a command fail.
+/// Phrases in the story that mark events which can make a command fail.
 const DISTURBANCES: [&str; 5] = [
     "a process is killed",
     "goes down",

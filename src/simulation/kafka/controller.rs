@@ -1,8 +1,5 @@
-//! The controller of the in-memory Kafka cluster: leader elections, reassignments and broker
-//! registration.
-//!
-//! The *guest* is truemirror itself, which briefly registers as a broker to truncate a log or skip
-//! offsets (a takeover).
+//! The controller of the in-memory Kafka cluster: leader elections, reassignments and the
+//! registration of the guest.
 
 use std::sync::Arc;
 use std::time::Duration;

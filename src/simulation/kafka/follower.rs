@@ -1,6 +1,5 @@
-//! How a broker of the in-memory Kafka cluster follows the *guest*, that is, truemirror while it
-//! briefly acts as a partition's leader (a takeover). The follower truncates, skips offsets and
-//! appends as Kafka's `AbstractFetcherThread` does.
+//! How a broker of the in-memory Kafka cluster follows the guest while that leads a partition. The
+//! follower truncates, skips offsets and appends as Kafka's `AbstractFetcherThread` does.
 
 use std::sync::Arc;
 use std::time::Duration;

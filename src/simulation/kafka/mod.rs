@@ -1,8 +1,7 @@
 //! An in-memory Kafka cluster for the simulations: a controller and one or more brokers, which
 //! speak Kafka's protocol on simulated ports. Tests change its `State` directly to inject faults.
 //!
-//! The *guest* is truemirror itself, while it briefly registers as a broker to truncate a log or
-//! skip offsets.
+//! The *guest* is truemirror itself, while it is registered as a broker in a takeover.
 
 mod acls;
 mod authorizer;
@@ -65,18 +64,16 @@ pub(crate) enum RecordRemoval {
     Truncated,
 }
 
-/// How a log was advanced past offsets that have no record on the source. truemirror must *fill*
-/// such offsets to keep the later ones identical.
+/// How a log was advanced past offsets that have no record on the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fill {
     /// The log was restarted at the guest's log start offset.
     Jump,
     /// The guest has served batches that leave out offsets, as in a compacted log.
     ServedHole,
-    /// Empty placeholder records were appended, such as for the offsets below the source's log
-    /// start offset.
+    /// Empty fillers were appended, such as for a lead-in.
     EmptyRecords,
-    /// Placeholder records without a key were appended, for the log cleaner to remove.
+    /// Fillers without a key were appended, for the log cleaner to remove.
     RecordsWithoutKey,
     /// A transaction marker was appended, which takes up one offset.
     ControlRecord,

@@ -1,9 +1,9 @@
 //! The replicas, ISR and leader of a partition in the in-memory Kafka cluster, following the rules
 //! of Kafka's controller.
 //!
-//! The replicas on ordinary (*real*) brokers are always identical to their leader's, so a partition
-//! stores only one log. The exception is while truemirror briefly joins the cluster as a *guest*
-//! broker and leads the partition: then each follower has its own log.
+//! The replicas on real brokers are always identical to their leader's, so a partition stores only
+//! one log. The exception is while the guest leads the partition: then each follower has its own
+//! log.
 
 use std::collections::BTreeMap;
 

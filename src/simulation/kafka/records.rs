@@ -28,9 +28,8 @@ use super::log::{Log, only_batch, records};
 use super::{Fill, Kafka, State, TRUEMIRROR};
 use crate::chance::chance;
 
-/// truemirror appends placeholder records to fill offsets that have no record on the source. No
-/// simulation needs this many, so the cluster panics at this limit. Otherwise a process that tried
-/// would keep the test busy for hours.
+/// No simulation needs this many fillers, so the cluster panics at this limit. Otherwise a process
+/// that tried would keep the test busy for hours.
 const MOST_FILLED: i64 = 50_000;
 
 impl Kafka {

@@ -1,6 +1,6 @@
-//! The source and destination clusters for the fault simulations of one mirror (*schedules*). Each
-//! has two brokers and the topic `t` with up to three partitions. Log faults hit partition 0; the
-//! other partitions are its *neighbours*.
+//! The source and destination clusters for the schedules. Each has two brokers and the topic `t`
+//! with up to three partitions. Log faults hit partition 0; the other partitions are its
+//! *neighbours*.
 
 use std::sync::Arc;
 use std::time::Duration;

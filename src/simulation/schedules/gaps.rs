@@ -1,7 +1,6 @@
-//! Fault simulations in which source records expire before they are mirrored, leaving a *gap*. To
-//! keep offsets identical, the mirror must *fill* the gap on the destination. Here it always does
-//! so by appending empty records and then deleting them, as it does for the offsets below a log's
-//! start. No consumer may see them, even if a leader election hits the fill.
+//! Fault simulations for gaps. Here the mirror always fills a gap by appending empty records and
+//! then deleting them, as it does for a lead-in. No consumer may see them, even if a leader
+//! election hits the fill.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

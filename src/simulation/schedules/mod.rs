@@ -1,13 +1,12 @@
 //! Runs a mirror against in-memory clusters through many random sequences of events, called
 //! *schedules*. Brokers fail or freeze, leaders move, responses are lost, late or empty, and
 //! retention runs. Processes freeze, die, restart and overlap, and an operator pauses, resumes and
-//! stops. The destination (the *copy*) must never differ from what consumers of the source see, and
-//! once the faults end, the partition must reach the state that the operator wants.
+//! stops. The copy must never differ from what consumers of the source see, and once the faults
+//! end, the partition must reach the state that the operator wants.
 //!
 //! The mirror is the real code, including its Kafka client. Only three things are models: the
-//! brokers, the Kafka group that assigns each partition to one process (its *owner*), and the topic
-//! in which truemirror stores its state. The clock stands still while there is work to do, so a
-//! schedule of minutes takes milliseconds.
+//! brokers, the Kafka group that assigns each partition to its owner, and the state topic. The
+//! clock stands still while there is work to do, so a schedule of minutes takes milliseconds.
 //!
 //! This file has the events. `schedule`, `gaps` and `overlap` put them in order, and `promises` has
 //! the invariants.

@@ -1,6 +1,5 @@
-//! Fault simulations for a backlog of small transactions. To catch up faster, the mirror *overlaps*
-//! its appends: it sends the next one as soon as the leader has the previous one, without waiting
-//! for replication. A batch can then land at a wrong offset, but only if a leader is deposed and
+//! Fault simulations for a backlog of small transactions. To catch up faster, the mirror overlaps
+//! its appends. A batch can then land at a wrong offset, but only if a leader is deposed and
 //! elected again, and that must always be reported.
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,11 +1,8 @@
-//! The invariants that the fault simulations of one mirror check. The destination (the *copy*) has
-//! exactly the records that consumers of the source see, at the same offsets. The partition reaches
-//! its desired state once the faults end. Only the process to which it is assigned writes to it,
-//! and any loss is logged.
+//! The invariants that the fault simulations of one mirror check. The copy has exactly the records
+//! that consumers of the source see, at the same offsets. The partition reaches its desired state
+//! once the faults end. Only its owner writes to it, and any loss is logged.
 //!
-//! The *prefix* is the offsets below the source's first log start offset, and a *gap* is records
-//! that expired before they were mirrored. truemirror can fill both with empty records, which it
-//! then deletes. A *stop* ends mirroring and makes the topic writable.
+//! truemirror can fill the lead-in and gaps with empty records, which it then deletes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,13 +22,13 @@ const SETTLED: Duration = Duration::from_secs(600);
 /// The only reasons for which the copy may differ from the source.
 #[derive(Default)]
 pub(super) struct Exceptions {
-    /// The end of the prefix: the source's log start offset when mirroring began.
+    /// The end of the lead-in: the source's log start offset when mirroring began.
     pub(super) prefix_end: i64,
     /// True if the stop came before the partition was first MIRRORING. If a fault disturbs such a
-    /// stop, the empty records of the prefix can remain.
+    /// stop, the empty records of the lead-in can remain.
     pub(super) may_keep_prefix: bool,
     /// The copy's log end offset at a time when it was MIRRORING. Empty records after it belong to
-    /// gaps, not to the prefix.
+    /// gaps, not to the lead-in.
     pub(super) mirrored_from: Option<i64>,
     /// Gaps that an operator has seen and cleared.
     pub(super) noted_gaps: Vec<(i64, i64)>,
@@ -255,7 +252,7 @@ impl World {
                     is_removed && is_said
                         || exceptions.given_up_from.is_some_and(|from| offset >= from)
                 }
-                // Only the empty records that fill a prefix or a gap have no value.
+                // Only the empty records that fill a lead-in or a gap have no value.
                 Some(Record { value: None, .. }) => {
                     is_removed
                         && (offset < destination.log().start() || exceptions.may_keep_prefix)

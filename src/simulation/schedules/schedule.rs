@@ -1,9 +1,8 @@
-//! The main fault simulation of one mirror. Each *schedule* injects random faults, lets the mirror
+//! The main fault simulation of one mirror. Each schedule injects random faults, lets the mirror
 //! recover, and then plays an ending that chance alone would rarely reach, such as a stop while the
 //! source dies. `promises` checks the results.
 //!
-//! A *stop* ends mirroring and makes the topic writable. The *owner* is the one of two processes to
-//! which the partition is assigned.
+//! One of two processes owns the partition.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,6 +1,5 @@
-//! Scenario tests for the *repair* of a diverged standby, which removes the records that only it
-//! has. They check which repairs wait for an operator's approval, and that the records are saved to
-//! a separate *rescue topic* in the meantime.
+//! Scenario tests for the repair of a diverged standby. They check which repairs wait for an
+//! operator's approval, and that the records are saved to a rescue topic in the meantime.
 
 use std::time::Duration;
 

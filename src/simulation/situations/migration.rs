@@ -33,8 +33,8 @@ fn acls_of_team() -> [AclRule; 2] {
     [topic, group]
 }
 
-/// Sets up the team's ACLs and offsets. Then starts mirrors in both directions (a *pair*) at `WEST`
-/// and `EAST`, or a one-way mirror if `host` is `INTO_WEST`.
+/// Sets up the team's ACLs and offsets. Then starts a pair at `WEST` and `EAST`, or a one-way
+/// mirror if `host` is `INTO_WEST`.
 async fn begin(stage: &mut Stage, host: Host) {
     stage.east.change(|state| {
         state.acls.extend(acls_of_team());

@@ -1,6 +1,6 @@
 //! Scenario tests for topic configs, between clusters whose broker defaults and config policies
 //! differ. truemirror overrides some configs of a destination topic while it mirrors, and must
-//! restore them in a switch (a planned move) or a failover.
+//! restore them in a switch or a failover.
 
 use super::play;
 use super::stage::{Stage, expire, log_of, produce};

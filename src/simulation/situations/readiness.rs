@@ -1,6 +1,5 @@
-//! Scenario tests for the readiness to *switch*, which is a planned move to the standby cluster.
-//! `status`, the dry run and the real switch must agree, and a reported problem must disappear when
-//! its cause does.
+//! Scenario tests for the readiness to switch. `status`, the dry run and the real switch must
+//! agree, and a reported problem must disappear when its cause does.
 
 use std::time::Duration;
 

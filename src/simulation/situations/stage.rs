@@ -1,5 +1,5 @@
-//! The test fixture (*stage*) for scripted scenarios (*situations*): two simulated clusters,
-//! configuration files, truemirror processes, and transcripts of the commands that were run.
+//! The test fixture (*stage*) for situations: two simulated clusters, configuration files,
+//! truemirror processes, and transcripts of the commands that were run.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

@@ -1,9 +1,6 @@
 //! The scenarios whose command output is compared with the files in `outputs/`. Each function sets
 //! up one situation on the simulated clusters `east` and `west`, and records the commands that an
 //! operator would run in it.
-//!
-//! A *pair* is two mirrors in opposite directions. A *site* is a cluster and the truemirror process
-//! that writes to it.
 
 use std::time::Duration;
 
@@ -199,9 +196,9 @@ pub(super) async fn unreadable_state_topic(stage: &mut Stage) {
     record_moves(stage, WEST, "--to west").await;
 }
 
-/// After a failover, the active cluster loses the topic in which truemirror stores its state, and
-/// the operator starts mirroring again only for `invoices`. Then this cluster becomes unreachable.
-/// Nothing tells how far `orders` lags, so its loss cannot be stated as a time.
+/// After a failover, the active cluster loses its state topic, and the operator starts mirroring
+/// again only for `invoices`. Then this cluster becomes unreachable. Nothing tells how far `orders`
+/// lags, so its loss cannot be stated as a time.
 pub(super) async fn lost_state_topic(stage: &mut Stage) {
     start_pair(stage).await;
     lose_east_and_fail_over(stage).await;

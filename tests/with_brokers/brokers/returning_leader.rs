@@ -2,8 +2,8 @@
 //! transaction. If a leader loses leadership, truncates its log and is re-elected, it appends
 //! delayed requests from its old connections at the wrong offsets.
 //!
-//! truemirror only risks this during an *overlap*, when appends around control records wait for the
-//! leader alone. It must then detect the misplaced record afterwards.
+//! truemirror only risks this during an overlap. It must then detect the misplaced record
+//! afterwards.
 
 use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,

@@ -1,5 +1,5 @@
-//! Tests `check`, `plan` and `verify` on first use: with the configuration file of a pair (two
-//! mirrors in opposite directions) that has never run.
+//! Tests `check`, `plan` and `verify` on first use: with the configuration file of a pair that has
+//! never run.
 
 use tempfile::NamedTempFile;
 

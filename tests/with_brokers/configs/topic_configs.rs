@@ -1,9 +1,9 @@
 //! Tests topic config sync: which configs follow the source, and what happens to those that are
 //! excluded or that the destination rejects.
 //!
-//! While a topic is mirrored, truemirror *holds* some of its configs at override values (for
-//! example `retention.ms=-1`), so that the destination neither deletes nor rejects records. It
-//! restores the real values when the topic is stopped, which makes it writable.
+//! While a topic is mirrored, truemirror holds some of its configs at override values (for example
+//! `retention.ms=-1`), so that the destination neither deletes nor rejects records. It restores the
+//! real values when the topic is stopped.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

@@ -1,9 +1,6 @@
 //! Tests the topic reconciler against real clusters: how it creates destination topics, adds
 //! partitions, and rejects topics that cannot be mirrored. The second half tests what
 //! `truemirror check` reports.
-//!
-//! To *hold* a topic is to apply the config overrides that it needs while it is mirrored, such as
-//! `retention.ms=-1`. A topic's *gate* tells its partitions whether it is unheld, held or failed.
 
 use std::io::Write;
 use std::sync::Arc;

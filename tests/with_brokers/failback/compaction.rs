@@ -1,6 +1,6 @@
 //! Tests a topic whose compaction has been turned off. The log cleaner of one cluster has left
-//! holes (offsets without a record) that the other cluster does not have. They must not count as
-//! divergence, in either direction of mirroring.
+//! holes that the other cluster does not have. They must not count as divergence, in either
+//! direction of mirroring.
 
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};

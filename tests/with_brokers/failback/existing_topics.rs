@@ -1,6 +1,5 @@
 //! Tests mirroring into topics that already exist on the destination. A mirror never automatically
-//! deletes a topic that was stopped (made writable for clients), and `check` and `plan` list every
-//! topic that would be deleted.
+//! deletes a topic that was stopped, and `check` and `plan` list every topic that would be deleted.
 
 use serde_json::Value;
 

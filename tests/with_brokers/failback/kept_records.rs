@@ -1,9 +1,6 @@
-//! Tests that a pair (two mirrors in opposite directions) never loses records that exist on only
-//! one cluster, whether through a repair, a moved log start offset, retention or a command that
-//! `status` suggests.
-//!
-//! A *repair* removes the records that only the standby has, after saving them in a *rescue topic*.
-//! If the repair is waiting for approval, they are saved right away, in an *early rescue*.
+//! Tests that a pair never loses records that exist on only one cluster, whether through a repair,
+//! a moved log start offset, retention or a command that `status` suggests. This includes the early
+//! rescue.
 
 use super::pairs::{RECREATE, start_pair, wait_standing_by, wait_status};
 use super::round_trips::ids;

@@ -1,6 +1,5 @@
-//! Tests a pair, which is two mirrors in opposite directions, against real clusters. The direction
-//! must reverse automatically after a switch or failover, and the two mirrors must never copy the
-//! same topic at the same time.
+//! Tests a pair against real clusters. The direction must reverse automatically after a switch or
+//! failover, and the two mirrors must never copy the same topic at the same time.
 
 use super::round_trips::ids;
 use crate::support::daemon::{Daemon, config};

@@ -1,7 +1,7 @@
-//! Tests `truemirror replay`, which sends the records of a rescue topic (those that a repair
-//! removed from the standby) to the active cluster. Each record must arrive exactly once and
-//! unchanged, and the newer value of a compacted key must never be overwritten without a warning.
-//! The tests read topics with an independent client, not with truemirror's code.
+//! Tests `truemirror replay`, which sends the records of a rescue topic to the active cluster. Each
+//! record must arrive exactly once and unchanged, and the newer value of a compacted key must never
+//! be overwritten without a warning. The tests read topics with an independent client, not with
+//! truemirror's code.
 
 use std::path::Path;
 use std::process::Stdio;

@@ -1,6 +1,6 @@
-//! Tests the rescue topic, in which truemirror saves records before it deletes a diverged
-//! destination topic. It must contain exactly the records that only the destination had, even after
-//! a crash midway. The tests read topics with an independent client, not with truemirror's code.
+//! Tests the rescue topic of a diverged destination topic that is deleted. It must contain exactly
+//! the records that only the destination had, even after a crash midway. The tests read topics with
+//! an independent client, not with truemirror's code.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

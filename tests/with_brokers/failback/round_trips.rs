@@ -1,6 +1,6 @@
 //! Tests repeated failovers and failbacks against real clusters. Topics with matching logs continue
 //! without being recreated. Otherwise exactly the records that were never mirrored are saved in a
-//! rescue topic. A *stop* ends the mirroring of a topic and makes it writable.
+//! rescue topic.
 
 use std::collections::BTreeSet;
 

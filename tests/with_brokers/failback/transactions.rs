@@ -1,5 +1,5 @@
 //! Tests transactions that are still open on a cluster when it becomes a mirror's destination. A
-//! repair (recreating the diverged topic) must wait for their commit or abort markers, which would
+//! repair that recreates the topic must wait for their commit or abort markers, which would
 //! otherwise land in the new copy and shift its offsets.
 
 use kafka_protocol::messages::ListTransactionsResponse;

@@ -1,4 +1,4 @@
-//! Tests the *forecast* of `failover --dry-run`, which says how many records a failover would lose
+//! Tests the forecast of `failover --dry-run`, which says how many records a failover would lose
 //! and how long it would take. The source is then killed without further writes, and an independent
 //! client counts the real loss.
 

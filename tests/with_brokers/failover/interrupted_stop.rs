@@ -1,6 +1,6 @@
-//! Tests a stop (the end of mirroring in a failover) that is interrupted while the source has an
-//! open transaction. The stop fills that transaction's offsets with control records, and must still
-//! copy all the records that other producers wrote after it began. The test sets no time limits.
+//! Tests a stop that is interrupted while the source has an open transaction. The stop fills that
+//! transaction's offsets with control records, and must still copy all the records that other
+//! producers wrote after it began. The test sets no time limits.
 
 use crate::eventually;
 use crate::support::checker::read_all;

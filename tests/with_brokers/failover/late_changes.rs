@@ -1,7 +1,6 @@
-//! Tests a stop (the end of mirroring in a failover) and its dry run when something has changed at
-//! the last minute: the source has new topics, partitions or configs since the last metadata
-//! refresh, or the configuration selects other topics. The tests observe only the commands, the log
-//! and the clusters.
+//! Tests a stop and its dry run when something has changed at the last minute: the source has new
+//! topics, partitions or configs since the last metadata refresh, or the configuration selects
+//! other topics. The tests observe only the commands, the log and the clusters.
 
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{ConfigOf, shared_pair, unique};

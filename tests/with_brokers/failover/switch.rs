@@ -1,5 +1,4 @@
-//! Tests `truemirror switch`, the planned move of topics to the destination, without a write fence
-//! (the ACLs that block producers on the old cluster). Also covers `stop --wait`. The tests observe
+//! Tests `truemirror switch` without a write fence. Also covers `stop --wait`. The tests observe
 //! only the commands, the log and the clusters.
 
 use tokio::time::timeout;

@@ -1,6 +1,5 @@
 //! Tests consumer offset sync: which committed offsets are copied to the destination, and which
-//! must not be. The sync runs in periodic passes called *rounds*. The slow tests at the end also
-//! cover group configs and Kafka Streams.
+//! must not be. The slow tests at the end also cover group configs and Kafka Streams.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

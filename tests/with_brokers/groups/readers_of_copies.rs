@@ -1,5 +1,5 @@
 //! Tests consumer groups that read a mirrored copy instead of the original topic. With two active
-//! clusters, their offsets are *carried* back to the original, so that they can move there. When a
+//! clusters, their offsets are carried back to the original, so that they can move there. When a
 //! diverged copy is recreated, they keep their positions.
 
 use crate::eventually;

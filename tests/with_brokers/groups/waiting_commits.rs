@@ -1,7 +1,7 @@
 //! Tests the timing of consumer offset sync. An offset waits until the records that were written
 //! before it, in any topic, have been mirrored. Otherwise an application could skip input whose
-//! output is lost in a failover. Busy groups are synced more often than the periodic *round* over
-//! all groups.
+//! output is lost in a failover. Busy groups are synced more often than the periodic round over all
+//! groups.
 
 use std::slice::from_ref;
 

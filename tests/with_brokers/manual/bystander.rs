@@ -1,6 +1,6 @@
-//! The *bystander*: a payroll application on both clusters of a page, which no mirror selects. Its
-//! records, group, configs, ACLs and quota differ between the clusters, and no step of the manual
-//! may change them. The simulations check the same law on in-memory clusters.
+//! Runs the bystander of the simulations, a payroll application that no mirror selects, on both
+//! clusters of a page. Its records, group, configs, ACLs and quota differ between the clusters, and
+//! no step of the manual may change them. The simulations check the same law on in-memory clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 

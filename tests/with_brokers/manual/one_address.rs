@@ -1,6 +1,6 @@
-//! Follows the guide to one bootstrap address for both clusters, from the file that `init` writes to
-//! a running producer that follows a failover through HAProxy. truemirror has only the documented
-//! permissions, and the *read fence* (deny ACLs) must keep consumers off the standby. The fault
+//! Follows the guide to one bootstrap address for both clusters, from the file that `init` writes
+//! to a running producer that follows a failover through HAProxy. truemirror has only the
+//! documented permissions, and the read fence must keep consumers off the standby. The fault
 //! scenario `one-address` has more clients, and clusters with two brokers.
 
 mod long {

@@ -1,6 +1,5 @@
-//! Runs the guide and the runbook pages for a pair (two mirrors in opposite directions) against
-//! real clusters, and compares the output with the pages. Each page starts in the state that the
-//! previous one left.
+//! Runs the guide and the runbook pages for a pair against real clusters, and compares the output
+//! with the pages. Each page starts in the state that the previous one left.
 
 use super::page::Page;
 use super::secured_pair::{CANARY, ORDERS, SecuredPair};

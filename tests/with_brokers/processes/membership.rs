@@ -1,6 +1,6 @@
-//! Tests the Kafka group through which truemirror processes (*sidecars*) share partitions: how
-//! partitions are assigned and handed over, and that no two members ever own the same one. A member
-//! *may decide* about a partition only while its lease, which heartbeats renew, is valid.
+//! Tests the Kafka group through which truemirror processes share partitions: how partitions are
+//! assigned and handed over, and that no two members ever own the same one. A member may decide
+//! about a partition only while its lease is valid.
 //!
 //! The tests use only `GroupHandle`, as the real workers do.
 

@@ -1,7 +1,7 @@
 //! Injects random faults under load: kills, freezes, leader elections and dropped connections, with
-//! three brokers, three truemirror processes (*sidecars*) and three mirrors. Afterwards all records
-//! must be equal, and the state topic must show that each state had one writer at a time. The test
-//! needs its clusters to itself.
+//! three brokers, three truemirror processes and three mirrors. Afterwards all records must be
+//! equal, and the state topic must show that each state had one writer at a time. The test needs
+//! its clusters to itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

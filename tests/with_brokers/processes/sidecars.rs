@@ -1,6 +1,6 @@
-//! Tests several truemirror processes (*sidecars*) that share the partitions of one destination.
-//! They take over from each other, any of them accepts commands, and one that was frozen does no
-//! harm when it resumes. The tests measure recovery times, so they run one at a time.
+//! Tests several truemirror processes that share the partitions of one destination. They take over
+//! from each other, any of them accepts commands, and one that was frozen does no harm when it
+//! resumes. The tests measure recovery times, so they run one at a time.
 
 use std::time::Duration;
 

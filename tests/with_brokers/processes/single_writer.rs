@@ -1,6 +1,5 @@
-//! A helper that reads the state topic (where truemirror stores the state of each partition) with
-//! an independent client, and checks that each state had only one writer at a time. It starts and
-//! stops nothing.
+//! A helper that reads the state topic with an independent client, and checks that each state had
+//! only one writer at a time. It starts and stops nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,7 +48,7 @@ pub(crate) fn assert_single_writer(bootstrap: &str, topic: &str) -> usize {
     for partition in 0..STATE_PARTITIONS {
         let mut epochs: BTreeMap<StateKey, i32> = BTreeMap::new();
         for (key, value) in state_log(bootstrap, topic, partition) {
-            // Notes, the newer kind of record in the state topic, have no state epoch.
+            // Notes have no state epoch.
             let ShardRecord::State(record) =
                 shard_record::decode(key.as_ref(), value.as_ref()).unwrap()
             else {

@@ -1,7 +1,7 @@
 //! Tests how record batches are copied: partial and corrupt Fetch responses, large records, codecs,
-//! unusual records, duplicates after a crash, *foreign writers* (other producers that write to the
-//! copy), batches that the destination rejects, and destination topics that already have records.
-//! The brokers are shared, so no test may break them.
+//! unusual records, duplicates after a crash, foreign writers, batches that the destination
+//! rejects, and destination topics that already have records. The brokers are shared, so no test
+//! may break them.
 
 use std::time::{Duration, SystemTime};
 

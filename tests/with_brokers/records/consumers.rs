@@ -1,6 +1,6 @@
 //! Reads a mirrored partition with ordinary clients: Java's console consumer, librdkafka and the
-//! consumer group tool. The copy has *fillers*, placeholder records at the offsets of aborted or
-//! deleted records, which the clients must never see. None of them uses truemirror's code.
+//! consumer group tool. The copy has fillers at the offsets of aborted or deleted records, which
+//! the clients must never see. None of them uses truemirror's code.
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
-//! Kills truemirror or destination leaders while truemirror writes *fillers*, the placeholder
-//! records that occupy offsets without a visible record on the source (*holes*). These fillers are
-//! control records without sequence numbers, so the broker would not reject a duplicate. Even so,
-//! the copy must never end up with an extra one. The tests set no time limits.
+//! Kills truemirror or destination leaders while truemirror fills holes. The fillers are control
+//! records without sequence numbers, so the broker would not reject a duplicate. Even so, the copy
+//! must never end up with an extra one. The tests set no time limits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -141,8 +140,7 @@ mod long {
         destination.wait_in_sync(topic).await;
     }
 
-    /// Restarts the process, and returns at a random moment after its appends begin to *overlap*,
-    /// which means that they wait only for the leader.
+    /// Restarts the process, and returns at a random moment after its appends begin to overlap.
     async fn restart_into_overlap(daemon: &mut Daemon, dice: &mut StdRng) {
         let count = |daemon: &Daemon| daemon.log_lines_with(&["appends overlap"]).len();
         daemon.kill();

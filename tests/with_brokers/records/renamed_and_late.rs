@@ -1,5 +1,5 @@
 //! Tests `mirror.topics.prefix`, which renames the copies, and `mirror.topics.start`, with which a
-//! copy begins at a later offset than the source's log start (a *late start*).
+//! copy begins at a later offset than the source's log start.
 
 use crate::eventually;
 use crate::security::acls::{all, create, guarded_pair, read};

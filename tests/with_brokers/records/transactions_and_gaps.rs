@@ -2,9 +2,7 @@
 //! consumer of the destination must see the same records as a read_committed consumer of the
 //! source.
 //!
-//! Offsets without a visible record (*holes*) and records that expired before they were mirrored
-//! (*gaps*) are occupied with placeholder records, the *fillers*. The brokers are shared, so no
-//! test may break them.
+//! The brokers are shared, so no test may break them.
 
 use std::time::Duration;
 

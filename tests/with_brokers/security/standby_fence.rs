@@ -1,6 +1,6 @@
-//! Tests `fence_standby`, with which truemirror creates deny ACLs (the *write fence*) that keep
-//! producers off the standby, and how a failover or an operator lifts them. The test's producer is
-//! the user `mirror`, who is not a superuser.
+//! Tests `fence_standby`, with which truemirror creates a write fence on the standby, and how a
+//! failover or an operator lifts them. The test's producer is the user `mirror`, who is not a
+//! superuser.
 
 use crate::eventually;
 use crate::failback::pairs::wait_status;

@@ -1,6 +1,6 @@
-//! Tests the *write fence* of `switch --fence`, the deny ACL that stops producers on the old
-//! cluster, and its handover to the reverse mirror. On the fenced cluster truemirror is the user
-//! `copier`, and the producer is the user `mirror`. Neither is a superuser.
+//! Tests the write fence of `switch --fence`, and its handover to the reverse mirror. On the fenced
+//! cluster truemirror is the user `copier`, and the producer is the user `mirror`. Neither is a
+//! superuser.
 
 use std::path::Path;
 

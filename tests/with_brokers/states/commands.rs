@@ -1,6 +1,6 @@
 //! Tests the operator commands that change the state of mirrored partitions (`pause`, `resume`,
 //! `stop`, `start`, `recover`, `delete`): their effects, what survives a restart, and what they
-//! store in the state topic. To *stop* a topic is to end its mirroring and make it writable.
+//! store in the state topic.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Helpers with which tests create a state topic (where truemirror stores the state of each
-//! partition), write records to it and query them. They start no process.
+//! Helpers with which tests create a state topic, write records to it and query them. They start no
+//! process.
 
 use truemirror_domain::state_topic::values::{MirrorPartition, StateKey, StateRecord, StateValue};
 use truemirror_domain::types::TopicPartition;

@@ -1,6 +1,5 @@
 //! Tests partition states after unusual events: unknown records in the state topic, deleted or
-//! replaced topics and clusters, repeated failures, and *stops* (which end mirroring and make a
-//! topic writable) that must complete despite faults.
+//! replaced topics and clusters, repeated failures, and stops that must complete despite faults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

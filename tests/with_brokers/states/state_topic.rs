@@ -1,6 +1,5 @@
-//! Tests an unhealthy state topic, which is where truemirror stores the state of each partition.
-//! The topic has lost its first records, contains transactions of other programs, or cannot be read
-//! or written.
+//! Tests an unhealthy state topic. The topic has lost its first records, contains transactions of
+//! other programs, or cannot be read or written.
 
 use tokio::time::Instant;
 use truemirror_domain::state_topic::state::DesiredState;

@@ -1,6 +1,6 @@
-//! Simulates three hosts, each with a broker and a truemirror process (*sidecar*). Measures how
-//! long mirroring stalls during a rolling restart of the sidecars, while one stays down, and when a
-//! whole host is lost. The test needs its clusters to itself.
+//! Simulates three hosts, each with a broker and a sidecar. Measures how long mirroring stalls
+//! during a rolling restart of the sidecars, while one stays down, and when a whole host is lost.
+//! The test needs its clusters to itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Measures how quickly a process loads a large state topic, where truemirror stores the state of
-//! each partition. Until then, queries must get a retriable error instead of a wrong state.
+//! Measures how quickly a process loads a large state topic. Until then, queries must get a
+//! retriable error instead of a wrong state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

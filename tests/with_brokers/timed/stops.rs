@@ -1,6 +1,5 @@
-//! Measures how quickly a stop (the end of mirroring in a failover) makes hundreds of partitions
-//! writable. The source is alive, has just died, or has been dead since before truemirror
-//! restarted.
+//! Measures how quickly a stop makes hundreds of partitions writable. The source is alive, has just
+//! died, or has been dead since before truemirror restarted.
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! Tests how a truemirror process joins and stays in its Kafka group, against a fake coordinator
-//! that injects errors. A member *may decide* about its partitions only while its lease, which
-//! successful heartbeats renew, is valid.
+//! that injects errors. A member may decide about its partitions only while its lease is valid.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -50,7 +49,7 @@ struct Fake {
     generation: i32,
     fates: BTreeMap<i16, VecDeque<Fault>>,
     asked: Vec<(&'static str, Instant)>,
-    /// Member id, claims and generation of each JoinGroup.
+    /// Member id, number of owned partitions and generation of each JoinGroup.
     joins: Vec<(String, usize, i32)>,
     /// While true, JoinGroup gets no response and heartbeats get REBALANCE_IN_PROGRESS.
     rebalancing: bool,

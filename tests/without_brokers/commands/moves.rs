@@ -1,6 +1,5 @@
-//! Tests the messages and exit codes of `switch` (planned) and `failover` (unplanned) for two
-//! mirrored clusters named `eu` and `us`. The commands talk to a scripted fake of the truemirror
-//! process at `us`.
+//! Tests the messages and exit codes of `switch` and `failover` for two mirrored clusters named
+//! `eu` and `us`. The commands talk to a scripted fake of the truemirror process at `us`.
 
 use std::net::SocketAddr;
 

@@ -1,6 +1,6 @@
 //! Tests the output and exit codes of the operator commands (`describe`, `pause`, `stop` and so
-//! on). The real binary runs against scripted fakes of the daemon's *listener*, the port that
-//! accepts these commands, so neither a broker nor a daemon is needed.
+//! on). The real binary runs against scripted fakes of the daemon's listener, so neither a broker
+//! nor a daemon is needed.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -33,7 +33,7 @@ const HANG: Duration = Duration::from_secs(300);
 pub(super) struct Script {
     list: ListClusterMirrorsResponse,
     pub(super) describe: DescribeClusterMirrorsResponse,
-    /// The readiness reports for the next switches. When there are none, the listener responds with
+    /// The verdicts for the next switches. When there are none, the listener responds with
     /// UNSUPPORTED_VERSION.
     verdicts: Vec<Value>,
     /// The report at every depth, in place of `verdicts`.

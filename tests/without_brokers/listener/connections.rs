@@ -1,7 +1,5 @@
-//! Tests the *listener*, the Kafka-protocol port on which truemirror accepts requests from
-//! operators and other processes. Its peers here are slow, broken or hostile clients, an ordinary
-//! Kafka client, and a second implementation of the protocol. A fake service stands in for the
-//! daemon.
+//! Tests the listener. Its peers here are slow, broken or hostile clients, an ordinary Kafka
+//! client, and a second implementation of the protocol. A fake service stands in for the daemon.
 
 use std::collections::BTreeMap;
 use std::io::Write;

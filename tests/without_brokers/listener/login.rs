@@ -1,7 +1,6 @@
-//! Tests authentication and authorization on the *listener*, the Kafka-protocol port on which
-//! truemirror accepts requests from operators and other processes: SASL, client certificates,
-//! roles, and arbitrary input before authentication. The last tests cover truemirror's own SASL
-//! client against a fake broker.
+//! Tests authentication and authorization on the listener: SASL, client certificates, roles, and
+//! arbitrary input before authentication. The last tests cover truemirror's own SASL client against
+//! a fake broker.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
-//! Tests the listener, the Kafka-protocol port on which truemirror accepts requests from operators
-//! and other processes.
+//! Tests the listener.
 
 mod connections;
 mod frames;

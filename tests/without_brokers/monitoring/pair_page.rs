@@ -1,5 +1,5 @@
-//! Tests the HTML status page of a pair (two mirrors in opposite directions between the clusters
-//! `eu` and `us`) in a real browser, as seen at both sites. The data behind the page is scripted.
+//! Tests the HTML status page of a pair between the clusters `eu` and `us` in a real browser, as
+//! seen at both sites. The data behind the page is scripted.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::support::browser::{PHONE, commands, document_with, shown, text};
 /// The responses of a process of a pair whose clients use eu.
 struct Site {
     status: Status,
-    /// The readiness report for the direction from `eu` to `us`.
+    /// The verdict for the direction from `eu` to `us`.
     copying: Value,
     idle: Value,
     applications: Value,

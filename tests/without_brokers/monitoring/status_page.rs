@@ -26,7 +26,7 @@ use truemirror_wire::mirror_rpc::{
 
 use crate::support::browser::{commands, document, shown, text};
 
-/// Serves `status`, without a readiness report, until the returned set is dropped.
+/// Serves `status`, without a verdict, until the returned set is dropped.
 async fn served(
     status: Status,
     peers: Vec<PeerResponse>,

@@ -67,7 +67,7 @@ pub(super) fn losses_by_partition(
 
 impl Forecast {
     /// Returns the losses of the topics in `selection` whose mirroring has not been stopped, and of
-    /// all topics in `verdict`, the readiness report for the failover.
+    /// all topics in `verdict`.
     pub(in crate::operate) fn losses(
         &self,
         selection: &Selection,

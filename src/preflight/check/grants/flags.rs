@@ -74,9 +74,8 @@ pub struct GrantOptions {
 }
 
 impl GrantOptions {
-    /// Resolves the flags. `other_site` is the configuration of the other site if two mirrors run
-    /// in opposite directions (a *pair*), which needs the permissions for all operations. A cluster
-    /// name in `--side` is ignored.
+    /// Resolves the flags. `other_site` is the configuration of the other site in a pair, which
+    /// needs the permissions for all operations. A cluster name in `--side` is ignored.
     pub fn new(flags: &GrantFlags, other_site: Option<&Config>) -> Self {
         let is_for = |work| other_site.is_some() || flags.work.contains(&work);
         let extras = Extras {

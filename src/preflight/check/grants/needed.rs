@@ -19,8 +19,8 @@ use truemirror_kafka::network::connection::Connection;
 
 use super::table::{PERMISSIONS, Resource, When};
 
-/// Records that a repair removes are first saved to a *rescue topic*, which is named after the
-/// original topic. Its name keeps at least this many characters of the original name.
+/// A rescue topic is named after the original topic. Its name keeps at least this many characters
+/// of the original name.
 const KEPT_IN_RESCUE_NAME: usize = 200;
 
 /// A cluster's Kafka version, as far as it affects permissions.

@@ -52,21 +52,21 @@ pub enum When {
     Quotas,
     /// The mirror has a topic prefix and syncs consumer offsets.
     CarriedCommits,
-    /// The mirror is one of two that run in opposite directions.
+    /// The mirror belongs to a pair.
     Pair,
     /// Clients use one bootstrap address for both clusters.
     SharedAddress,
     /// A diverged topic may be truncated or recreated, which any failback can require.
     Repair,
-    /// A repair first saves the records that it removes to a *rescue topic*.
+    /// A repair first saves the records that it removes to a rescue topic.
     Rescue,
     /// A repair deletes and recreates the topic.
     Recreation,
     /// The mirror removes the copies of deleted topics.
     KeepDeleted,
-    /// truemirror may briefly join the destination as a broker.
+    /// Takeovers are configured for the destination.
     Takeover,
-    /// `truemirror switch`, the planned move of the clients to the other cluster.
+    /// `truemirror switch`.
     Switch,
     /// `truemirror replay`, which sends the records of a rescue topic to the active cluster.
     Replay,

@@ -1,7 +1,7 @@
 //! The part of `truemirror plan` that lists the consumer offsets that `run` would commit on the
 //! destination, one row per group. `domain::groups` chooses the offsets. `run` rewinds only offsets
-//! that it committed itself or has *inherited*: those that a destination topic already had when
-//! `run` began to mirror into it.
+//! that it committed itself or that a destination topic already had when `run` began to mirror into
+//! it.
 //!
 //! Each broker is asked for the groups that it coordinates, because FindCoordinator would make the
 //! brokers create `__consumer_offsets`.

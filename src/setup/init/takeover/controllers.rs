@@ -1,7 +1,6 @@
 //! The step of `truemirror init` that connects to a cluster's KRaft controllers, which truemirror
-//! needs in order to briefly join the cluster as a broker (a *takeover*). It detects their security
-//! settings, and rejects addresses of brokers or of another cluster. It changes nothing on the
-//! cluster.
+//! needs for a takeover. It detects their security settings, and rejects addresses of brokers or of
+//! another cluster. It changes nothing on the cluster.
 
 use std::time::Duration;
 

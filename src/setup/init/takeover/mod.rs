@@ -1,6 +1,5 @@
 //! The step of `truemirror init` that completes `[destination.takeover]` for one cluster, if the
-//! operator names its controllers. In a takeover, truemirror briefly joins the cluster as a broker
-//! to skip offsets or truncate a log. No broker is registered here.
+//! operator names its controllers. No broker is registered here.
 
 mod controllers;
 mod port;

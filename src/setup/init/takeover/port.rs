@@ -1,7 +1,6 @@
-//! During a *takeover*, truemirror briefly joins a cluster as a broker to skip offsets or truncate
-//! a log, so the real brokers must be able to connect to it. This step of `truemirror init`
-//! collects and tests the address, certificate and inter-broker credentials of that port. It does
-//! not bind the port, which may be on another host.
+//! During a takeover, the real brokers must be able to connect to a port of truemirror. This step
+//! of `truemirror init` collects and tests the address, certificate and inter-broker credentials of
+//! that port. It does not bind the port, which may be on another host.
 
 use std::net::IpAddr;
 use std::sync::Arc;

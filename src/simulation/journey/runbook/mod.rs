@@ -1,10 +1,10 @@
-//! The simulated operator of the end-to-end simulations (*journeys*). It follows `docs/runbook/`
-//! through failovers and failbacks, and checks truemirror's guarantees after each step.
+//! The simulated operator of the journeys. It follows `docs/runbook/` through failovers and
+//! failbacks, and checks truemirror's guarantees after each step.
 //!
 //! The mirrors form a ring of two or three clusters. The *chain* is the part that leads away from
-//! the active cluster. A failover *stops* the mirrors of the chain, which makes the mirrored topics
-//! writable. If a destination has diverged, the next start *repairs* it, by truncating or
-//! recreating its topics as the `on_divergence` setting says.
+//! the active cluster. A failover stops the mirrors of the chain. If a destination has diverged,
+//! the next start repairs it, by truncating or recreating its topics as the `on_divergence` setting
+//! says.
 
 pub(super) mod churn;
 mod cut_paths;

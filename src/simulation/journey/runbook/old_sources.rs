@@ -1,9 +1,8 @@
 //! A simulated scenario with a long-lived source cluster, whose logs start far above offset 0 and
-//! consist mostly of offsets that compaction has emptied (*holes*). The operator mirrors it, lets
-//! records expire unmirrored during an outage (*gaps*), and fails over.
+//! consist mostly of holes from compaction. The operator mirrors it, lets an outage leave gaps, and
+//! fails over.
 //!
-//! To keep offsets identical, truemirror must *fill* the offsets without records on the
-//! destination, with placeholder records or by skipping them. Each `mirror.fill.method` may use
+//! truemirror must fill or skip these offsets on the destination. Each `mirror.fill.method` may use
 //! only its own techniques.
 
 use std::collections::BTreeSet;
@@ -21,7 +20,7 @@ use crate::journey::world::{Events, World};
 use crate::kafka::{Cleaner, Commit, Fill, Kafka, State};
 
 /// A log start offset above the `prefix_limit` setting. That is too far to reach by appending
-/// placeholder records, so the destination must skip offsets.
+/// fillers, so the destination must skip offsets.
 const FAR: i64 = 300_000_000_000;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -224,8 +223,7 @@ impl<'w> Operator<'w> {
         self.repeat_until_ok(async || self.check(mirror, |clusters| clusters.has_reached(&ends)))
             .await;
         // Add no more partitions, so that from here on each one has been MIRRORING. No later stop
-        // of the mirror may then leave placeholder records for the offsets below the source's log
-        // start.
+        // of the mirror may then leave fillers in the lead-in.
         world.may_grow.set(false);
         self.await_mirroring(mirror, &mut Announcements::default())
             .await;
@@ -257,7 +255,7 @@ impl<'w> Operator<'w> {
 
     /// Leaves the destination's log cleaner stuck for a while, and then repairs it. After a long
     /// time, a WARN in the log must mention the cleaner, and so must the message of each partition
-    /// that still has placeholder records.
+    /// that still has fillers.
     async fn repair_cleaner(&self) {
         let world = self.world;
         let destination = &self.world.clusters[1];

@@ -1,6 +1,6 @@
 //! A simulated scenario with a one-way mirror that has a topic prefix, or starts at the latest
-//! offset (a *late start*). The operator mirrors the topics, stops the mirror, and after a late
-//! start also fails back.
+//! offset. The operator mirrors the topics, stops the mirror, and in the second case also fails
+//! back.
 
 use tokio::time::sleep;
 use truemirror_domain::types::TopicPartition;

@@ -1,7 +1,7 @@
-//! A simulated operator who fixes problems only by following the *remedies* that
-//! `truemirror status` prints with each problem (*finding*). This tests that the printed advice is
-//! sufficient and safe. The operator knows where the applications run, but never inspects a cluster
-//! or a log. There are two mirrors, one in each direction.
+//! A simulated operator who fixes problems only by following the remedies that `truemirror status`
+//! prints with each finding. This tests that the printed advice is sufficient and safe. The
+//! operator knows where the applications run, but never inspects a cluster or a log. There are two
+//! mirrors, one in each direction.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,9 +113,9 @@ impl Operator<'_> {
                 let advice: Vec<_> = advice.collect();
 
                 // Two remedies need a decision about which cluster's data to keep. One is `start`,
-                // which `choose_original` handles below. The other is a repair, which removes
-                // diverged records and must not hit a topic that applications use.
-                // The topics of a wipe are acknowledged one by one, because some may be needed.
+                // which `choose_original` handles below. The other is a repair, which must not hit
+                // a topic that applications use. The topics of a wipe are acknowledged one by one,
+                // because some may be needed.
                 let is_wipe = finding["code"] == "source-topic-deleted";
                 if !is_wipe && !self.keep_topics_in_use(&advice).await {
                     for remedy in statements::remedies_in(&text) {

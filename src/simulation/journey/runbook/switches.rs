@@ -1,9 +1,6 @@
-//! The simulated operator of a *pair*: two mirrors in opposite directions, of which one replicates
-//! at a time. It moves the applications to the other cluster with `switch` (a planned move), or
-//! with `stop` when their cluster is down. It checks truemirror's guarantees after each move. The
-//! reverse mirror must then start replicating automatically.
-//!
-//! With `--fence`, a switch adds ACLs that deny writes to the old cluster: the *fence*.
+//! The simulated operator of a pair. It moves the applications to the other cluster with `switch`,
+//! or with `stop` when their cluster is down. It checks truemirror's guarantees after each move.
+//! The reverse mirror must then start replicating automatically.
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! Tests consumer offsets when a log is truncated and its offsets are reused for different records.
-//! No group may end up past a record that it has not read. The tests truncate logs with a
-//! *takeover*, in which truemirror briefly joins the cluster as a broker.
+//! No group may end up past a record that it has not read. The tests truncate logs with a takeover.
 
 use truemirror_takeover::ALWAYS_PERMITTED;
 

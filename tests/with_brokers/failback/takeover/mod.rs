@@ -1,6 +1,6 @@
-//! Tests the truncation of diverged logs by *takeover*: truemirror briefly joins the cluster as a
-//! broker and leads the partition with a shorter log, so that the real brokers truncate theirs. All
-//! replicas must end up identical and keep working.
+//! Tests the truncation of diverged logs by takeover. truemirror leads the partition with a shorter
+//! log, so that the real brokers truncate theirs. All replicas must end up identical and keep
+//! working.
 
 mod groups;
 mod long;

@@ -1,6 +1,6 @@
 //! Kills the command, the process that runs the switch, or the source at each step of
-//! `switch --fence`. The *fence* is the set of ACLs that denies writes to the old cluster. The two
-//! clusters must never both be writable, and a leftover fence must be reported.
+//! `switch --fence`. The two clusters must never both be writable, and a leftover fence must be
+//! reported.
 
 use std::time::Duration;
 

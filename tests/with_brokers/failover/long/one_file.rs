@@ -1,6 +1,6 @@
-//! Sets up a pair (two mirrors in opposite directions) from one configuration file, using the
-//! commands of the guide and only the ACLs that `check --grants` prints. It then moves the topics
-//! ten times, twice by a failover after the active cluster is killed.
+//! Sets up a pair from one configuration file, using the commands of the guide and only the ACLs
+//! that `check --grants` prints. It then moves the topics ten times, twice by a failover after the
+//! active cluster is killed.
 
 use std::collections::BTreeSet;
 use std::path::Path;

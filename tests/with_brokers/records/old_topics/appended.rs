@@ -1,6 +1,6 @@
 //! Tests `mirror.fill.method = "append"` for topics with many missing offsets. truemirror occupies
-//! those offsets with batches of placeholder records (*fillers*). Compaction or DeleteRecords must
-//! remove them before the partition becomes MIRRORING.
+//! those offsets with batches of fillers. Compaction or DeleteRecords must remove them before the
+//! partition becomes MIRRORING.
 
 use super::*;
 use crate::support::kafka::{ConfigOf, shared_pair};

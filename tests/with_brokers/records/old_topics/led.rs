@@ -1,7 +1,6 @@
-//! Tests `mirror.fill.method = "takeover"` for topics with many missing offsets. truemirror briefly
-//! joins the destination as a broker and leads the partitions. The real brokers replicate the high
-//! start offsets and the *holes* (offsets without a record) from it, so no placeholder records are
-//! needed.
+//! Tests `mirror.fill.method = "takeover"` for topics with many missing offsets. truemirror leads
+//! the partitions. The real brokers replicate the high start offsets and the holes from it, so no
+//! fillers are needed.
 
 use super::*;
 use crate::eventually;

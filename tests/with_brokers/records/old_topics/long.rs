@@ -1,8 +1,7 @@
 //! Tests faults during the first copy of an old topic with many missing offsets: kills, a failover,
 //! a disabled log cleaner, and a group that is reading. They run only in `tests/run full`.
 //!
-//! truemirror either appends placeholder records (*fillers*) in a *bulk fill*, or skips the offsets
-//! in a *takeover*, in which it briefly leads the partition as a broker.
+//! truemirror either uses a bulk fill, or skips the offsets in a takeover.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

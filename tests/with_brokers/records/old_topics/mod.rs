@@ -1,7 +1,6 @@
-//! Tests the first copy of long-lived topics: logs that start at high offsets, compacted logs in
-//! which most offsets have no record (*holes*), and wide ranges of expired records. truemirror must
-//! skip such offsets or occupy them with placeholder records (*fillers*). This file has the shared
-//! setup and the checks of a finished copy.
+//! Tests the first copy of long-lived topics: logs that start at high offsets, compacted logs that
+//! consist mostly of holes, and wide gaps. truemirror must skip or fill such offsets. This file has
+//! the shared setup and the checks of a finished copy.
 
 mod appended;
 mod led;

@@ -1,5 +1,4 @@
-//! Tests that the placeholder records (*fillers*) with which truemirror occupies missing offsets do
-//! not break features that depend on timestamps: offset lookups by time, and
+//! Tests that fillers do not break features that depend on timestamps: offset lookups by time, and
 //! `min.compaction.lag.ms`.
 
 use std::ops::Range;

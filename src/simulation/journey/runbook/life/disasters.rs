@@ -3,8 +3,7 @@
 //! or an operator makes the standby writable without truemirror. The next disaster can strike
 //! before the mirrors have recovered.
 //!
-//! A *site* is a cluster and the truemirror processes that write to it. The *main* cluster is the
-//! one on which new topics are created.
+//! The *main* cluster is the one on which new topics are created.
 
 use std::collections::BTreeMap;
 

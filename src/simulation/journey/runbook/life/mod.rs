@@ -1,12 +1,11 @@
-//! A long-running simulation of everyday operation with two mirrors in opposite directions. Between
-//! *switches* (planned moves to the other cluster), administrators, deployment tools and forgotten
-//! jobs make random changes on both clusters. The operator does only what `status` advises; these
-//! pieces of advice are called *remedies*. A `side` is the index of a cluster.
+//! A long-running simulation of everyday operation with a pair. Between switches, administrators,
+//! deployment tools and forgotten jobs make random changes on both clusters. The operator follows
+//! only the remedies of `status`. A `side` is the index of a cluster.
 //!
 //! [`Life::check`] asserts the invariant. No action or remedy of truemirror makes an acknowledged
-//! record disappear, unless truemirror has saved it to a separate (rescue) topic, or the active
-//! cluster's own retention has removed it. And no record is ever removed from the cluster that the
-//! applications use.
+//! record disappear, unless truemirror has saved it to a rescue topic, or the active cluster's own
+//! retention has removed it. And no record is ever removed from the cluster that the applications
+//! use.
 
 mod disasters;
 mod retention;

@@ -1,7 +1,6 @@
 //! Simulated scenarios in which the repair of a diverged topic waits for an operator's approval for
-//! longer than the retention of either cluster. A *repair* removes the records that only the
-//! standby has, after saving them to a separate (rescue) topic. These records must not be lost
-//! during the wait.
+//! longer than the retention of either cluster. The records that only the standby has must not be
+//! lost during the wait.
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Kills truemirror, a broker or the controller at random moments of a takeover, while other
-//! clients write to the cluster. In a *takeover*, truemirror briefly joins the cluster as a broker
-//! and leads a partition in order to truncate it. Every partition must become writable again, and
-//! no acknowledged record may be lost.
+//! clients write to the cluster. Every partition must become writable again, and no acknowledged
+//! record may be lost.
 
 use futures::future::join_all;
 use rand::rngs::StdRng;

@@ -1,6 +1,5 @@
 //! The slow takeover tests, for `tests/run full`: with dedicated clusters, compacted topics and
-//! killed processes. In a *takeover*, truemirror briefly joins a cluster as a broker in order to
-//! truncate a log.
+//! killed processes.
 
 mod compacted;
 mod kills;

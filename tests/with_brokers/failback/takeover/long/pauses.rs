@@ -1,5 +1,4 @@
-//! Measures how long the clients of a live cluster wait during a *takeover*, in which truemirror
-//! briefly joins the cluster as a broker and leads a partition in order to truncate it.
+//! Measures how long the clients of a live cluster wait during a takeover.
 
 use std::cell::Cell;
 

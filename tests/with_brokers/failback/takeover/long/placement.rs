@@ -1,6 +1,5 @@
-//! Tests topics that are created during a *takeover*, while truemirror is briefly registered as a
-//! broker in order to truncate a log. The controller may place replicas on truemirror, and none of
-//! them may stay there.
+//! Tests topics that are created during a takeover. The controller may place replicas on
+//! truemirror, and none of them may stay there.
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};

@@ -1,6 +1,5 @@
-//! Kills or freezes the active controller of a three-node quorum during a *takeover*, in which
-//! truemirror briefly joins the cluster as a broker to truncate a log. No broker registration or
-//! replica of truemirror may remain afterwards.
+//! Kills or freezes the active controller of a three-node quorum during a takeover. No broker
+//! registration or replica of truemirror may remain afterwards.
 
 use kafka_protocol::messages::{BrokerId, UnregisterBrokerRequest};
 use truemirror_takeover::TakeoverError;

@@ -1,5 +1,5 @@
-//! Tests clusters on which a *takeover* (truemirror briefly joining as a broker to truncate a log)
-//! would be unsafe. truemirror must report the blocker and remove nothing.
+//! Tests clusters on which a takeover would be unsafe. truemirror must report the blocker and
+//! remove nothing.
 
 use super::*;
 use crate::eventually;

@@ -1,6 +1,5 @@
-//! Tests takeovers on clusters whose inter-broker listener uses TLS or SASL. In a *takeover*,
-//! truemirror briefly joins the cluster as a broker and leads a partition in order to truncate it,
-//! so the real brokers must be able to authenticate and fetch from it.
+//! Tests takeovers on clusters whose inter-broker listener uses TLS or SASL. The real brokers must
+//! be able to authenticate to truemirror and fetch from it.
 
 use super::*;
 use crate::commands::init::with_own_names;
