@@ -467,7 +467,7 @@ impl MirrorBuilder<'_> {
             on_divergence: mirror.policy.on_divergence,
             rescue: mirror.policy.rescue,
             keep_deleted: mirror.policy.keep_deleted,
-            prefix_limit: mirror.fill.longest_prefix(),
+            prefix_limit: mirror.fill.longest_lead_in(),
             state_topic: self.config.state.topic.as_str().into(),
             fingerprint: mirror.fingerprint(),
             compared: self.clusters_differ.clone(),

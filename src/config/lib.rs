@@ -482,7 +482,7 @@ impl Fill {
     /// The highest source log start offset at which mirroring can begin. With `Method::Takeover`
     /// there is no limit: truemirror then joins the destination as a broker, and moves the log
     /// start offset without appends.
-    pub const fn longest_prefix(&self) -> i64 {
+    pub const fn longest_lead_in(&self) -> i64 {
         match self.method {
             Method::Takeover => i64::MAX,
             Method::Append | Method::ControlRecords => self.prefix_limit,

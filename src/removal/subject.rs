@@ -56,7 +56,7 @@ impl Settings {
             rescue: mirror.policy.rescue,
             keep_deleted: mirror.policy.keep_deleted,
             replication_factor: mirror.topics.replication_factor,
-            prefix_limit: mirror.fill.longest_prefix(),
+            prefix_limit: mirror.fill.longest_lead_in(),
             config_exclude: mirror.topics.config_exclude.clone(),
             request_timeout,
         }

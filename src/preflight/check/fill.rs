@@ -26,7 +26,7 @@ pub(super) async fn check(
     }
 
     for cost in &costs.topics {
-        let check = if cost.has_prefix {
+        let check = if cost.has_lead_in_or_gap {
             "prefix"
         } else if cost.is_notable() {
             "holes"

@@ -39,39 +39,39 @@ pub(super) async fn check(
         return;
     }
 
-    let mut gaps = configuration_gaps(clusters);
-    gaps.extend(fence_gap(clusters).await);
-    gaps.extend(permission_gaps(clusters).await);
-    gaps.extend(replica_gap(clusters, planned));
+    let mut unmet = unmet_settings(clusters);
+    unmet.extend(unmet_fence_support(clusters).await);
+    unmet.extend(unmet_permissions(clusters).await);
+    unmet.extend(unmet_replicas(clusters, planned));
 
-    if gaps.is_empty() {
+    if unmet.is_empty() {
         let destination = clusters.destination.name();
         let found = format!("clients can follow a move to {destination}");
         report.ok(CHECK, &mirror.name, found);
     }
-    for gap in gaps {
-        report.warn(CHECK, &mirror.name, gap.found, gap.remedy);
+    for requirement in unmet {
+        report.warn(CHECK, &mirror.name, requirement.found, requirement.remedy);
     }
 }
 
-fn configuration_gaps(clusters: &MirrorClusters<'_>) -> Vec<UnmetRequirement> {
-    let mut gaps = Vec::new();
+fn unmet_settings(clusters: &MirrorClusters<'_>) -> Vec<UnmetRequirement> {
+    let mut unmet = Vec::new();
     if !clusters.config.names_both_clusters(clusters.mirror) {
-        gaps.push(UnmetRequirement::new(
+        unmet.push(UnmetRequirement::new(
             "a cluster has no name, so /api/v1/active cannot name the active cluster",
             "set destination.name and mirror.source.name, with the same names at both sites",
         ));
     }
     if !clusters.mirror.policy.fence_standby {
-        gaps.push(UnmetRequirement::new(
+        unmet.push(UnmetRequirement::new(
             "mirror.policy.fence_standby is false, so producers may stay on the standby",
             "remove that key",
         ));
     }
-    gaps
+    unmet
 }
 
-async fn fence_gap(clusters: &MirrorClusters<'_>) -> Option<UnmetRequirement> {
+async fn unmet_fence_support(clusters: &MirrorClusters<'_>) -> Option<UnmetRequirement> {
     let destination = clusters.destination.name();
     let effect = "so running clients stay there when it becomes the standby";
     let restart = "restart all clients after each switch";
@@ -93,8 +93,8 @@ async fn fence_gap(clusters: &MirrorClusters<'_>) -> Option<UnmetRequirement> {
     }
 }
 
-async fn permission_gaps(clusters: &MirrorClusters<'_>) -> Vec<UnmetRequirement> {
-    let mut gaps = Vec::new();
+async fn unmet_permissions(clusters: &MirrorClusters<'_>) -> Vec<UnmetRequirement> {
+    let mut unmet = Vec::new();
     for (connected, work) in [
         (clusters.source, "compare the producer IDs"),
         (
@@ -110,17 +110,20 @@ async fn permission_gaps(clusters: &MirrorClusters<'_>) -> Vec<UnmetRequirement>
                     missing.operations,
                     connected.name()
                 );
-                gaps.push(UnmetRequirement::new(found, missing.grant));
+                unmet.push(UnmetRequirement::new(found, missing.grant));
             }
-            Err(error) => gaps.push(UnmetRequirement::new(error.found, error.remedy)),
+            Err(error) => unmet.push(UnmetRequirement::new(error.found, error.remedy)),
         }
     }
-    gaps
+    unmet
 }
 
 /// Reports topics with a single replica. A failover raises the leader epochs so that running
 /// consumers can continue, and does that through leader elections, which need a second replica.
-fn replica_gap(clusters: &MirrorClusters<'_>, planned: &MirrorTopics) -> Option<UnmetRequirement> {
+fn unmet_replicas(
+    clusters: &MirrorClusters<'_>,
+    planned: &MirrorTopics,
+) -> Option<UnmetRequirement> {
     let destination = clusters.destination;
     let factor_of = |name: &Arc<str>, plan: &TopicPlan| match plan {
         TopicPlan::Create {

@@ -26,14 +26,14 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing
                 Err(row) => return vec![*row],
             };
             let client_id = &clusters.config.destination.connection.client_id;
-            let claims_of_others = clusters
+            let references_of_others = clusters
                 .states
                 .quota_references(&clusters.mirror.name.as_str().into());
             let quotas = BySide {
                 source,
                 destination,
             };
-            let changes = quota_step(quotas, &claims_of_others, client_id);
+            let changes = quota_step(quotas, &references_of_others, client_id);
             changes.iter().map(|change| row(clusters, change)).collect()
         }
         (Ok(None), _) => note(

@@ -104,13 +104,13 @@ fn changes(
     let mirror = clusters.mirror.name.as_str().into();
     let source_states = clusters.upstream.model();
     let returning = source_states.map(|states| states.acls_from(&clusters.destination.cluster));
-    let claims = clusters.states.acl_references(&mirror);
+    let references = clusters.states.acl_references(&mirror);
 
     let mut changes = acl_step(AclFacts {
         scope,
         recorded: clusters.states.copied_acls(&mirror),
         returning: returning.unwrap_or_default(),
-        references: &claims,
+        references: &references,
         active_topics: clusters
             .states
             .active_topics(&mirror, &clusters.mirror.topics.filter.prefix),
@@ -121,6 +121,6 @@ fn changes(
     if changes.create.iter().any(may_be_fence) {
         changes.create = &changes.create - &clusters.states.fence_rules(source_states);
     }
-    changes.remove.retain(|rule| !claims.has(rule));
+    changes.remove.retain(|rule| !references.has(rule));
     changes
 }

@@ -36,7 +36,7 @@ pub struct TopicCost {
     pub time: Duration,
     /// The source's log start offset is above the end of the destination's log in some partition,
     /// so there is a lead-in or a gap to fill.
-    pub has_prefix: bool,
+    pub has_lead_in_or_gap: bool,
     /// The description for the operator.
     pub found: String,
     /// The remedy, if `run` would fail a partition because its lead-in exceeds `prefix_limit`.
@@ -133,9 +133,9 @@ struct FillCost {
 }
 
 impl FillCost {
-    fn add_part(&mut self, part: &Part, way: FillStrategy, replicas: u32) {
-        let cost = cost(part.fill_range, way);
-        let time = match (way, part.fill_range.kind) {
+    fn add_part(&mut self, part: &Part, strategy: FillStrategy, replicas: u32) {
+        let cost = cost(part.fill_range, strategy);
+        let time = match (strategy, part.fill_range.kind) {
             (FillStrategy::Leave, Kind::Holes) => {
                 self.served = self.served.saturating_add(1);
                 return;
@@ -180,11 +180,11 @@ impl Setup {
     /// Predicts how `run` would fill one range. It assumes that the controllers accept truemirror
     /// as a broker, and that no group consumes a destination topic that has a gap. The holes of a
     /// partition count as filled in bulk if a bulk fill can cover most of its offsets.
-    fn way(&self, topic: &TopicRanges, part: &Part, method: Method) -> FillStrategy {
+    fn strategy(&self, topic: &TopicRanges, part: &Part, method: Method) -> FillStrategy {
         let is_cleaned = part.is_cleanable
             && self.cleaner_blocker.is_none()
             && topic.percent_after_horizon <= 50;
-        let means = FillConditions {
+        let conditions = FillConditions {
             measured: Duration::ZERO,
             is_awaited: false,
             method,
@@ -194,14 +194,14 @@ impl Setup {
             source_offsets: part.source_offsets,
             may_bulk: part.fill_range.kind != Kind::Holes || is_cleaned,
         };
-        choose(part.fill_range, means)
+        choose(part.fill_range, conditions)
     }
 
     fn work(&self, topics: &[TopicRanges], method: Method) -> FillCost {
         let mut work = FillCost::default();
         for topic in topics {
             for part in &topic.parts {
-                work.add_part(part, self.way(topic, part, method), topic.replicas);
+                work.add_part(part, self.strategy(topic, part, method), topic.replicas);
             }
         }
         work
@@ -310,7 +310,7 @@ impl Setup {
         TopicCost {
             topic: Arc::clone(&topic.topic),
             time,
-            has_prefix: has(Kind::LeadIn) || has(Kind::Gap),
+            has_lead_in_or_gap: has(Kind::LeadIn) || has(Kind::Gap),
             found: facts.join("; "),
             refusal,
         }
@@ -318,8 +318,8 @@ impl Setup {
 
     /// Returns the remedy for a lead-in that exceeds `prefix_limit`. Of the `faster` methods it
     /// offers only a takeover.
-    fn limit_remedy(&self, prefix: &Part, faster: &[(Method, Duration)]) -> String {
-        let offsets = prefix.fill_range.missing;
+    fn limit_remedy(&self, lead_in: &Part, faster: &[(Method, Duration)]) -> String {
+        let offsets = lead_in.fill_range.missing;
         let raise = format!("raise mirror.fill.prefix_limit to {offsets}, or exclude the topic");
 
         let takeover = faster
@@ -333,7 +333,7 @@ impl Setup {
 
     /// The longest lead-in, if it exceeds `prefix_limit`. The limit does not apply to gaps.
     fn above_limit<'t>(&self, topic: &'t TopicRanges) -> Option<&'t Part> {
-        let limit = u64::try_from(self.fill.longest_prefix()).unwrap_or(0);
+        let limit = u64::try_from(self.fill.longest_lead_in()).unwrap_or(0);
         let parts = topic.parts.iter();
         parts
             .filter(|part| part.fill_range.kind == Kind::LeadIn && part.fill_range.missing > limit)
@@ -362,20 +362,26 @@ impl Setup {
             Kind::Holes => format!("about {offsets} offsets between the records of {partitions}"),
         };
 
-        Some(match (self.way(topic, longest, self.fill.method), kind) {
-            (FillStrategy::Leave, _) => format!("truemirror skips {place} with a takeover"),
-            (FillStrategy::Control, _) => format!("truemirror fills {place} with control records"),
-            (FillStrategy::Bulk, Kind::LeadIn) => {
-                format!("truemirror fills {place} with empty records")
-            }
-            (FillStrategy::Bulk, Kind::Gap) => format!(
-                "truemirror fills {place} with empty records, or much more slowly if a group \
+        Some(
+            match (self.strategy(topic, longest, self.fill.method), kind) {
+                (FillStrategy::Leave, _) => format!("truemirror skips {place} with a takeover"),
+                (FillStrategy::Control, _) => {
+                    format!("truemirror fills {place} with control records")
+                }
+                (FillStrategy::Bulk, Kind::LeadIn) => {
+                    format!("truemirror fills {place} with empty records")
+                }
+                (FillStrategy::Bulk, Kind::Gap) => format!(
+                    "truemirror fills {place} with empty records, or much more slowly if a group \
                  consumes the mirrored topic"
-            ),
-            (FillStrategy::Bulk, Kind::Holes) => {
-                format!("truemirror fills {place} in bulk, and the log cleaner removes the fillers")
-            }
-        })
+                ),
+                (FillStrategy::Bulk, Kind::Holes) => {
+                    format!(
+                        "truemirror fills {place} in bulk, and the log cleaner removes the fillers"
+                    )
+                }
+            },
+        )
     }
 
     fn total(&self, topics: &[TopicRanges], unsampled: &[Arc<str>]) -> Option<TotalCost> {
@@ -468,13 +474,13 @@ mod tests {
 
     #[test]
     fn time_and_disk_space_are_estimated_for_each_method_of_filling_unused_offsets() {
-        let prefixes = topic(Kind::LeadIn, &[2_000_000_000; 6]);
+        let lead_ins = topic(Kind::LeadIn, &[2_000_000_000; 6]);
         let changelog = topic(Kind::Holes, &[11_000_000; 6]);
         let gap = topic(Kind::Gap, &[1_000_000_000]);
         for (method, topic, wanted) in [
             (
                 Method::Append,
-                &prefixes,
+                &lead_ins,
                 [
                     "12,000,000,000 offsets before the first records of 6 partitions with empty \
                      records",
@@ -484,7 +490,7 @@ mod tests {
             ),
             (
                 Method::Takeover,
-                &prefixes,
+                &lead_ins,
                 ["skips", "about 3s", "no disk space"],
             ),
             (

@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn slices_cover_the_log_without_gaps_or_overlap() {
+    fn slices_cover_each_offset_of_the_log_once() {
         for range in [5..8, 0..80, 3..i64::MAX] {
             let mut next = range.start;
             let slices = (0..SLICES).map(|number| slice_of(&range, number));

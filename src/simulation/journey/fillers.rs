@@ -111,11 +111,11 @@ impl Watch {
             assert_eq!(stage, FillStage::None, "{name} is {}", value.state);
             // The lead-in is filled with empty records. These can remain if mirroring is stopped
             // before the partition has ever been MIRRORING, and a fault disturbs that stop.
-            let may_keep_prefix = !self.was_mirroring.contains(key);
+            let may_keep_lead_in = !self.was_mirroring.contains(key);
 
             let mut shown = partition.log.committed().into_iter();
             let filler = shown.find(|record| {
-                record.key.is_none() || (number(record).is_none() && !may_keep_prefix)
+                record.key.is_none() || (number(record).is_none() && !may_keep_lead_in)
             });
             assert_eq!(filler, None, "{name} is {} and has a filler", value.state);
         }

@@ -107,12 +107,12 @@ async fn copy_old_sources(story: Story, seed: u64) -> FillsUsed {
         fillers::watch(&world.clusters[0]),
         fillers::watch(&world.clusters[1]),
     );
-    let ways = tokio::select! {
+    let fills_used = tokio::select! {
         _ = without_end => panic!("the world has ended"),
-        ways = Box::pin(Operator::copy_old_sources(&world)) => ways,
+        fills_used = Box::pin(Operator::copy_old_sources(&world)) => fills_used,
     };
     world.end().await;
-    ways
+    fills_used
 }
 
 async fn copy_one_way(story: Story, seed: u64) -> FillsUsed {
@@ -223,7 +223,7 @@ fn assert_all_pass(kind: Kind, count: u64, required: &[(FillPhase, Fill)]) {
             story.contains("in_takeover=true downtime"),
             Ordering::Relaxed,
         );
-        result.map(|ways| taken.lock().unwrap().extend(ways))
+        result.map(|fills_used| taken.lock().unwrap().extend(fills_used))
     });
 
     // Other seeds may miss a rare event by chance, which is no fault of the product.
@@ -240,7 +240,7 @@ fn assert_all_pass(kind: Kind, count: u64, required: &[(FillPhase, Fill)]) {
     let taken = taken.into_inner().unwrap();
     let missing: Vec<_> = required
         .iter()
-        .filter(|way| !taken.contains(*way))
+        .filter(|fill| !taken.contains(*fill))
         .collect();
     assert!(
         missing.is_empty(),
@@ -290,7 +290,7 @@ fn records_of_a_deleted_topic_are_kept_for_the_configured_time() {
 
 #[test]
 fn every_fill_method_mirrors_empty_offset_ranges_without_visible_placeholder_records() {
-    let ways = [
+    let required = [
         (FillPhase::FirstCopy, Fill::Jump),
         (FillPhase::FirstCopy, Fill::ServedHole),
         (FillPhase::FirstCopy, Fill::EmptyRecords),
@@ -301,7 +301,7 @@ fn every_fill_method_mirrors_empty_offset_ranges_without_visible_placeholder_rec
         (FillPhase::Outage, Fill::EmptyRecords),
         (FillPhase::Outage, Fill::ControlRecord),
     ];
-    assert_all_pass(Kind::OldSources, 32, &ways);
+    assert_all_pass(Kind::OldSources, 32, &required);
 }
 
 #[test]

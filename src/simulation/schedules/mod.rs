@@ -123,7 +123,7 @@ impl World {
             world.retain();
         }
         if !is_added {
-            world.exceptions.prefix_end = world.source.state().log().start();
+            world.exceptions.lead_in_end = world.source.state().log().start();
         }
 
         world.processes[0].assign(true);

@@ -23,10 +23,10 @@ const SETTLED: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(super) struct Exceptions {
     /// The end of the lead-in: the source's log start offset when mirroring began.
-    pub(super) prefix_end: i64,
+    pub(super) lead_in_end: i64,
     /// True if the stop came before the partition was first MIRRORING. If a fault disturbs such a
     /// stop, the empty records of the lead-in can remain.
-    pub(super) may_keep_prefix: bool,
+    pub(super) may_keep_lead_in: bool,
     /// The copy's log end offset at a time when it was MIRRORING. Empty records after it belong to
     /// gaps, not to the lead-in.
     pub(super) mirrored_from: Option<i64>,
@@ -219,9 +219,9 @@ impl World {
         for (from, to) in source.neighbours().zip(destination.neighbours()) {
             let seen = from.visible();
             let copied = to.visible();
-            let is_prefix = seen.iter().take(copied.len()).eq(&copied);
+            let matches_source = seen.iter().take(copied.len()).eq(&copied);
             assert!(
-                is_prefix,
+                matches_source,
                 "another partition has {copied:?}, the source {seen:?}\n{story}"
             );
         }
@@ -236,8 +236,8 @@ impl World {
         let mut gaps = exceptions.noted_gaps.clone();
         gaps.extend(self.recorded().doubts.gap);
         assert!(
-            gaps.iter().all(|(from, _)| *from >= exceptions.prefix_end),
-            "the prefix was taken for a gap: {gaps:?}\n{story}"
+            gaps.iter().all(|(from, _)| *from >= exceptions.lead_in_end),
+            "the lead-in was taken for a gap: {gaps:?}\n{story}"
         );
 
         for offset in 0..destination.log().end() {
@@ -255,7 +255,7 @@ impl World {
                 // Only the empty records that fill a lead-in or a gap have no value.
                 Some(Record { value: None, .. }) => {
                     is_removed
-                        && (offset < destination.log().start() || exceptions.may_keep_prefix)
+                        && (offset < destination.log().start() || exceptions.may_keep_lead_in)
                         && (is_said || exceptions.mirrored_from.is_none_or(|from| offset < from))
                 }
                 Some(_) => false,

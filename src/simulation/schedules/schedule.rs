@@ -25,7 +25,7 @@ async fn schedule(world: &mut World) {
         // stop counts only replicated records of the source, so replicate them first.
         world.source.change(|state| state.log_mut().replicate());
         world.pause(900).await;
-        world.exceptions.may_keep_prefix = world.recorded().state != PartitionState::Mirroring;
+        world.exceptions.may_keep_lead_in = world.recorded().state != PartitionState::Mirroring;
         world.give_up_the_rest();
         return world.end(TopicChange::Stop).await;
     }

@@ -116,8 +116,8 @@ fn placeholder_records_below_the_log_start_are_deleted_after_a_restart_during_fa
         stage
             .operate(EAST, "recover --mirror west-to-east --topics orders --yes")
             .await;
-        let prefix = log_of(&stage.east, "orders");
-        assert_eq!(prefix.start()..prefix.end(), 0..30);
+        let truncated = log_of(&stage.east, "orders");
+        assert_eq!(truncated.start()..truncated.end(), 0..30);
 
         stage.kill(EAST).await;
         stage.east.state().faults.failing_api = None;

@@ -853,10 +853,10 @@ async fn partitions_stopped_together_share_their_write_txn_markers_requests() {
     restart_without_source(&mut daemon).await;
     destination.proxy().reset_counts();
     stop_and_time(&mut daemon, &topic, PARTITIONS as usize).await;
-    let fences = daemon.log_lines_with(&[" stopped ", "fenced=true"]);
-    assert_eq!(fences.len(), PARTITIONS as usize);
+    let barriers = daemon.log_lines_with(&[" stopped ", "fenced=true"]);
+    assert_eq!(barriers.len(), PARTITIONS as usize);
     let requests = destination.proxy().requests(WRITE_TXN_MARKERS);
-    eprintln!("{PARTITIONS} fences in {requests} requests");
+    eprintln!("{PARTITIONS} epoch barriers in {requests} requests");
     assert!(requests < 20, "{requests}");
     let ends = all_ends(destination, &topic).await;
     assert!(ends.values().all(|end| *end == 4), "one each: {ends:?}");
@@ -1081,7 +1081,7 @@ mod long {
         })
         .await;
         let took = stop_and_time(&mut daemon, &topic, 1).await;
-        eprintln!("stopped without a fence after {took:?}");
+        eprintln!("stopped without an epoch barrier after {took:?}");
         // The stop waits for the session timeout, 10 s by default, plus the requests that may still
         // be in flight.
         assert!(took >= Duration::from_millis(10_500), "{took:?}");

@@ -63,8 +63,8 @@ async fn stopping_a_mirror_under_load_is_quick_with_a_live_source_and_with_a_dea
     .await;
     took.push(stop_and_time(&mut daemon, restarted, count).await);
     load.stop().await;
-    let fenced = daemon.log_lines_with(&[" stopped ", "fenced=true"]);
-    assert_eq!(fenced.len(), all.len());
+    let barriers = daemon.log_lines_with(&[" stopped ", "fenced=true"]);
+    assert_eq!(barriers.len(), all.len());
     for (source, took) in ["alive", "dead", "dead since before a restart"]
         .iter()
         .zip(took)

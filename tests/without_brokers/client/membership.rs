@@ -108,10 +108,10 @@ impl Fake {
             let request: JoinGroupRequest = asked.body();
             let said: ConsumerProtocolSubscription =
                 decode(request.protocols[0].metadata.clone()).unwrap();
-            let claims = said.owned_partitions.iter().map(|t| t.partitions.len());
+            let owned_partitions = said.owned_partitions.iter().map(|t| t.partitions.len());
             let join = (
                 request.member_id.to_string(),
-                claims.sum(),
+                owned_partitions.sum(),
                 said.generation_id,
             );
             self.joins.push(join);
@@ -394,7 +394,7 @@ async fn heartbeats_keep_their_interval_and_each_error_leads_back_into_the_group
                 assert_eq!(
                     fake.joins[1],
                     (id.into(), 3, 1),
-                    "with its claims, as of generation 1"
+                    "with its owned partitions, as of generation 1"
                 );
             }
             None => {

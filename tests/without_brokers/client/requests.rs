@@ -792,11 +792,11 @@ async fn assert_pauses_grow(error: ConnectError, longest_ms: u64) {
     assert_eq!(attempts.len(), 12);
     for (failures, pair) in attempts.windows(2).enumerate() {
         let full = Duration::from_millis((50 << failures).min(longest_ms));
-        let gap = pair[1] - pair[0];
+        let pause = pair[1] - pair[0];
         // Timers tick in whole milliseconds.
         assert!(
-            gap >= full / 2 && gap <= full + Duration::from_millis(2),
-            "{failures}: {gap:?}"
+            pause >= full / 2 && pause <= full + Duration::from_millis(2),
+            "{failures}: {pause:?}"
         );
     }
 }

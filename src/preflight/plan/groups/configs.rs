@@ -46,7 +46,7 @@ async fn changes(clusters: &MirrorClusters<'_>) -> Result<Vec<Row>, String> {
     let at_destination =
         at_destination.map_err(|error| format!("{}: {}", destination.name(), chain(&error)))?;
 
-    let claims = clusters.states.group_config_references(&mirror);
+    let references = clusters.states.group_config_references(&mirror);
     let mut rows = Vec::new();
     for (group, values) in at_source {
         let present = at_destination
@@ -70,7 +70,7 @@ async fn changes(clusters: &MirrorClusters<'_>) -> Result<Vec<Row>, String> {
                     source: &values,
                     destination: present,
                 };
-                let step = group_config_step(&group, configs, &copied_before, &claims);
+                let step = group_config_step(&group, configs, &copied_before, &references);
                 rows.extend(step.changes.into_iter().map(|(key, value)| {
                     let row = clusters.row(WHAT, format!("{group} {key}"), Action::Set);
                     row.config_change(present.get(&key), value.as_deref())

@@ -45,7 +45,7 @@ pub(crate) type FillsUsed = BTreeSet<(FillPhase, Fill)>;
 impl<'w> Operator<'w> {
     pub(crate) async fn copy_old_sources(world: &'w World) -> FillsUsed {
         let mut operator = Self::new(world);
-        let mut ways = FillsUsed::new();
+        let mut fills_used = FillsUsed::new();
         operator.begin_old().await;
         let planning = operator.first().borrow().plan();
         planning.await;
@@ -60,10 +60,10 @@ impl<'w> Operator<'w> {
             let fills = std::mem::take(&mut world.clusters[1].state().fills);
             for fill in fills {
                 operator.assert_allowed(phase, fill, has_reader);
-                ways.insert((phase, fill));
+                fills_used.insert((phase, fill));
             }
             if !goes_on {
-                return ways;
+                return fills_used;
             }
         }
 
@@ -74,7 +74,7 @@ impl<'w> Operator<'w> {
         Box::pin(operator.start_mirrors()).await;
         sleep(millis_below(5_000)).await;
         Box::pin(operator.await_equal_copies()).await;
-        ways
+        fills_used
     }
 
     /// Returns the mirror whose source is the long-lived cluster.

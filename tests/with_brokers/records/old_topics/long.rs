@@ -49,11 +49,11 @@ async fn wait_begun(destination: &KafkaCluster, topics: &[&str]) {
 
 /// Each round copies two new topics, and has a kill up to `window_ms` after the copy has begun.
 /// With full counts 25 kills hit truemirror, and 5 hit a broker or the controller.
-async fn copy_with_kills(method: &str, prefix: i64, window_ms: u64) {
+async fn copy_with_kills(method: &str, lead_in: i64, window_ms: u64) {
     let lent = three_destinations().await;
     let source = lent.source;
     let destination = lent.destination;
-    let far = OldLog::starting_at(prefix);
+    let far = OldLog::starting_at(lead_in);
     let holes = OldLog::changelog(400);
     let mut rounds = Vec::new();
     for _ in 0..scaled(5, 30) {

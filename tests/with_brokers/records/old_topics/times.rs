@@ -53,13 +53,13 @@ async fn verify_reports_the_timestamp_defects_in_copies_made_by_earlier_versions
         timestamp: Some(truemirror_host::wall_clock_ms()),
         ..TestRecord::new("last", "")
     }];
-    for (cluster, prefix_time, lag) in [
+    for (cluster, lead_in_time, lag) in [
         (source, Some(time_of(0)), "86400000"),
         (destination, None, "0"),
     ] {
         cluster.create_topic(&events, 1, 1, SMALL_SEGMENTS).await;
         let mut log = timed(0..3_000);
-        log[0].timestamp = prefix_time;
+        log[0].timestamp = lead_in_time;
         produce(cluster, &events, 0, &log[..2]).await;
         produce(cluster, &events, 0, &log[2..]).await;
         trim(cluster, &events, 1).await;
