@@ -1,8 +1,8 @@
 //! Finds the lead-ins, gaps and holes that a mirror still has to fill or skip, so that `cost` can
 //! estimate the time.
 //!
-//! Holes in a compacted topic can be filled in bulk, but only up to the *horizon*: the latest
-//! timestamp at which the log cleaner may compact the fillers.
+//! Holes in a compacted topic can be filled in bulk, but only up to the horizon of
+//! `records::cleaner`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
