@@ -84,8 +84,8 @@ pub(super) struct Actor {
     pub(super) requests: mpsc::Receiver<Request>,
     pub(super) wall_clock_ms: fn() -> i64,
     /// Returns whether this actor still has its lease. The lease expires without contact with the
-    /// group, because another process may have taken over. The actor never regains it, since its
-    /// states may be stale by then.
+    /// group, because another process may have taken over. A later heartbeat renews it, unless this
+    /// process has missed a generation of the group: the actor's states may be stale by then.
     pub(super) may_decide: Box<dyn Fn() -> bool + Send>,
     /// Called with true after a load, and with false before a reload.
     pub(super) report_loaded: Box<dyn Fn(bool) + Send>,

@@ -166,7 +166,8 @@ impl Destruction {
 /// source had when it became the active cluster.
 ///
 /// The source lost the earlier records while it was the standby, so neither its applications nor
-/// its retention meant to delete them. They must therefore not be deleted from the copy.
+/// its retention meant to delete them. So the copy keeps them until the active cluster advances its
+/// log start offset, which would have deleted them too.
 pub fn kept_below(active_from: i64, copy: Range<i64>) -> i64 {
     if copy.start < active_from && !copy.is_empty() {
         active_from

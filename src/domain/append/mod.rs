@@ -6,7 +6,8 @@
 //! The caller (the *driver*) calls a method for each event and carries out the returned [`Effect`].
 //! After any unexpected outcome the machine resumes: it rereads the producer state and the log end,
 //! one effect at a time, and has both logs compared. Once it is ready, the driver offers batches,
-//! and the effects only report progress. The machine's fillers are control batches.
+//! and the effects only report progress. The machine's fillers are control batches, which no
+//! consumer sees. Those of a bulk fill are records, which the driver offers like any other batch.
 //!
 //! ```text
 //!            start / resume                            admits + append

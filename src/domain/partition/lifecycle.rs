@@ -1,5 +1,5 @@
 //! The state machine of one mirrored partition, in its owner. [`Lifecycle::on`] takes an event,
-//! changes the state and returns effects for the caller to carry out. No other code changes this
+//! changes the state and returns effects for the caller to carry out. No other file changes this
 //! state. `now.machine` is a separate state machine, which appends the batches to the destination.
 //!
 //! It moves the partition from the state *recorded* in the state topic towards the state that the
@@ -15,7 +15,8 @@
 //!   an error occurs, `give_up` continues without them. They stay on the source, and the operator
 //!   is told.
 //! - `continue_stop` runs the steps of `stop.rs`: await the last responses, write an epoch barrier
-//!   if a request could still arrive, and wait for replication.
+//!   if a request could still arrive, and wait for replication. A request can still arrive if its
+//!   response was lost, or if an earlier owner may have sent one (`late.rs`).
 //! - The owner writes STOPPED with the end of the log. The coordinator then makes the topic
 //!   writable.
 //!
@@ -208,6 +209,8 @@ impl<T: TimePoint> Lifecycle<T> {
             }
             (Event::GiveUp(give_up_reason), _) => return self.give_up(give_up_reason),
             // Without a barrier, only waiting keeps a late append away from the records of clients.
+            // The wait gives an earlier owner time to read the stop. It proves nothing, so the
+            // caller has logged a warning.
             (Event::BarrierRejected { until }, State::Stopping { stop, .. }) => {
                 let end = now.machine.acknowledged_end();
                 *stop = Stop::Unfenced { end, until };
@@ -787,7 +790,8 @@ fn write_without_attempts<T>(state: PartitionState) -> Effect<T> {
 
 impl<T> Lifecycle<T> {
     /// Lets a stop that has written its epoch barrier write another one. The stop goes back to its
-    /// `Drain` step, so that the same conditions are checked as for the first.
+    /// `Drain` step, so that the same conditions are checked as for the first. A bulk fill needs
+    /// this to close its last segment. It is the only change of the state outside of `on`.
     pub fn allow_another_barrier(&mut self) {
         if let State::Stopping {
             stop: stop @ Stop::Replicate { .. },

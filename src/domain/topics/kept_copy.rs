@@ -6,8 +6,9 @@
 //! Removing a copy follows a deletion on the active cluster, so it is safe if that deletion was
 //! meant and the copy has nothing else. Each check rules out one alternative: the source was wiped,
 //! the applications have moved to the destination, the copy has records of its own, a consumer uses
-//! it, or the deletion looks like an accident. A fact that is unknown keeps the copy. The caller
-//! must still pass the [gate](crate::gate).
+//! it, or the deletion looks like an accident. A fact that is unknown keeps the copy. Only empty
+//! topics and the internal topics of Kafka Streams never look like an accident. The caller must
+//! still pass the [gate](crate::gate).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,8 +6,8 @@
 //! or fillers (`trim_target`). The mirror has written or compared everything below the target, so
 //! no record of another writer is among them (`clearance_for`). And this process still owns the
 //! partition, whose topics have not been recreated (`may_trim`). Records that the source lost while
-//! it was the standby are kept, because `start_for` in `history` does not let such a log start
-//! offset become a target.
+//! it was the standby are kept until it deletes a later record as the active cluster: `start_for`
+//! in `history` does not let its earlier log start offset become a target.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,7 +128,8 @@ impl Partition {
 
     /// True once a planned switch has found that writes to the source have ended and all of its
     /// records are copied. Trims need no delay then: whatever an application produced from the
-    /// deleted records has been copied too, so no group needs to read those records again.
+    /// deleted records has been copied too, so no group needs to read those records again. `has` is
+    /// false for a switch that is done or aborted.
     fn is_switching(&self, cx: &Context) -> bool {
         let switch = cx.parts.states.model().switch(&cx.name);
         switch.is_some_and(|switch| {

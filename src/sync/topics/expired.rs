@@ -49,6 +49,7 @@ pub(super) async fn note_expired(
     // there is none. A turn can already be running here, because it begins in the partitions whose
     // logs are equal while others await a repair.
     let turns = context.newest_turns(topic, ids, partitions);
+    // The released field `round` numbers the turns, from 1.
     let has_earlier_turn = |turn: &CommonRecords| match turn.running() {
         Some(running) => running.round > 1,
         None => turn.fact.is_some(),

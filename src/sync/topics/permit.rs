@@ -74,7 +74,8 @@ pub(super) async fn ask_gate(
     subject: &Subject<'_>,
     rescue_starts: &[(i32, i64)],
 ) -> Result<AllowedRemoval, RepairError> {
-    // If the topic needs no approval, `on_divergence` itself approves the removal of all records.
+    // A topic needs approval if applications may have used the destination, as they may in any pair.
+    // Otherwise `on_divergence` itself approves the removal of all records.
     let mut unpermitted_records = 0;
     if context.needs_approval(subject.name) {
         let approval = read_approval(context, subject).await?;

@@ -1,6 +1,7 @@
 //! Repairs a diverged destination topic, by recreating it or by calling `truncate`. Only the
 //! process that coordinates the mirror does this. It first sets a *repair mark* in the topic's
-//! state record, which makes the owners of its partitions stop appending.
+//! state record, which makes the owners of its partitions stop appending. The mark is the field
+//! `recreating`, also for a truncation, and has nothing to do with the marks of offset sync.
 //! `domain::failback::recreate` chooses each action. A topic is never deleted by name.
 //!
 //! # Why a deletion is safe
@@ -182,7 +183,7 @@ async fn run_actions(
         let Some(copy) = copy else { continue };
 
         // A repair first checks that truemirror may write to the topic afterwards. An ACL from an
-        // earlier switch may deny Write to everyone, so take that ACL over before the check.
+        // earlier switch may deny Write to everyone, so adopt that ACL before the check.
         Box::pin(take_over(context, topic)).await?;
 
         // The configs that belong to the destination are saved before the topic is deleted. That

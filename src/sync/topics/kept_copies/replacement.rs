@@ -105,7 +105,8 @@ async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Resul
         .id_of(topic)
         .is_some_and(|id| id != old_id || id.is_zero());
 
-    // A consumer may have begun to read the copy, or an operator may have paused the topic.
+    // A consumer may have begun to read the copy, or an operator may have paused the topic. Either
+    // stops an automatic replacement, but not one that an operator has approved.
     let is_still_replaceable =
         copy.outlook(fresh.surroundings, &fresh.consumers(topic)) == Outlook::Replacing;
 
@@ -155,6 +156,7 @@ async fn save_records(context: &Context, copy: &mut CheckedCopy<'_>) -> Result<(
         .set_note(&names.old_records, Note::OldRecords(OldRecords::default()))
         .await?;
 
+    // The copy's own records are those that clients wrote to it, which the source never had.
     let mut old_offsets = Vec::new();
     let mut own_offsets = Vec::new();
     for (index, partition) in &copy.kept.contents.partitions {
