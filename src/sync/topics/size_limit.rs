@@ -211,6 +211,21 @@ pub(super) async fn raise_retention_bytes(
 async fn measure(context: &Context, topics: Vec<Arc<str>>) -> Result<TopicMeasurements, StepError> {
     let destination = &context.destination;
     let listing = destination.refresh(Topics::Named(topics.clone())).await?;
+
+    // Without its partitions, a topic would seem to fit under any limit.
+    let has_partitions = |name| {
+        listing
+            .topics
+            .get(name)
+            .is_some_and(|copy| !copy.partitions.is_empty())
+    };
+    if let Some(name) = topics.iter().find(|name| !has_partitions(*name)) {
+        let cluster = destination.name();
+        return Err(StepError::Waiting(format!(
+            "{cluster} has not listed the partitions of topic {name}"
+        )));
+    }
+
     let offsets = async |kind| {
         let reading = topic_ends(destination, &listing, &topics, kind);
         timeout(MEASUREMENT_TIMEOUT, reading)
