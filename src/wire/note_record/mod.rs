@@ -4,7 +4,6 @@
 
 mod fields;
 mod numbers;
-#[cfg(test)]
 mod tests;
 
 use std::sync::Arc;

@@ -1,4 +1,5 @@
 //! Tests the stored form of notes.
+#![cfg(test)]
 
 use std::time::Duration;
 
