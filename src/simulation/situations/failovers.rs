@@ -11,7 +11,7 @@ use super::play;
 use super::stage::{Host, Stage, log_of, produce};
 use super::table::{INTO_WEST, configuration, start_mirror};
 use super::unmirrored::create;
-use crate::kafka::{Commit, State};
+use crate::kafka::{Commit, Kafka, State};
 
 /// A second process of the mirror into `west`.
 const SECOND: Host = Host {
@@ -90,6 +90,38 @@ fn the_final_offset_sync_is_not_held_back_by_a_topic_that_starts_during_the_fail
             let synced = stage.west.state().group("billing").offsets.clone();
             let offset = synced.get(&invoices).map(|commit| commit.offset);
             assert_eq!(offset, Some(10), "with a backlog of {backlog}");
+        });
+    }
+}
+
+#[test]
+fn a_failover_resets_missing_offsets_in_a_topic_that_was_never_synced_for_the_group() {
+    for topics in ["--all", "--topics orders"] {
+        play(async |stage| {
+            let commit = |cluster: &Kafka, topic: &str, partition, offset| {
+                let commit = Commit {
+                    offset,
+                    ..Commit::default()
+                };
+                cluster.change(|state| {
+                    let offsets = &mut state.group("audit").offsets;
+                    offsets.insert(TopicPartition::new(topic, partition), commit);
+                });
+            };
+            commit(&stage.east, "invoices", 0, 10);
+            start_mirror(stage, "").await;
+
+            // The group's only offset in orders on west was not committed by truemirror.
+            commit(&stage.west, "orders", 1, 0);
+            commit(&stage.east, "orders", 0, 5);
+            stage.east.kill().await;
+            let failover = format!("failover --mirror east-to-west {topics} --yes --wait");
+            stage.operate(INTO_WEST, &failover).await;
+
+            let offsets = stage.west.state().group("audit").offsets.clone();
+            let offset_in = |topic| Some(offsets.get(&TopicPartition::new(topic, 0))?.offset);
+            assert_eq!(offset_in("orders"), Some(0), "with {topics}");
+            assert_eq!(offset_in("invoices"), Some(10), "with {topics}");
         });
     }
 }

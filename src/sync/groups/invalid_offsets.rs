@@ -3,7 +3,7 @@
 //! `auto.offset.reset`. An offset can have become invalid since the last sync, because the log
 //! start offset has advanced. This works without the source, which may be down.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tracing::info;
@@ -31,24 +31,40 @@ pub(super) fn commit_of(offset: i64) -> Committed {
     }
 }
 
-/// Returns, for each group, the partitions to check: those in `copies` whose topic truemirror has
-/// committed offsets in for that group. Leaves out share groups.
-fn partitions_by_group<'c>(
-    records: &GroupRecords,
+/// Returns the partitions of `topic` that are in `copies`.
+fn partitions_of<'c>(
     copies: &'c Copies,
+    topic: &Arc<str>,
+) -> impl Iterator<Item = &'c TopicPartition> + use<'c> {
+    let of_topic = TopicPartition::of(topic, 0)..=TopicPartition::of(topic, i32::MAX);
+    copies.range(of_topic).map(|(name, _)| name)
+}
+
+/// Returns the groups to check, without share groups. After a successful final sync, those are the
+/// groups with a state record for a topic in `copies`. Otherwise a record for any topic counts,
+/// because a group can have offsets in a topic that predates the mirror, and was never synced.
+fn groups_to_check(
+    records: &GroupRecords,
+    copies: &Copies,
     shares: &BTreeSet<Arc<str>>,
-) -> BTreeMap<Arc<str>, Vec<&'c TopicPartition>> {
-    let mut partitions: BTreeMap<Arc<str>, Vec<_>> = BTreeMap::new();
-    for (topic, group, _) in all_recorded_offsets(records) {
-        if shares.contains(group) {
-            continue;
-        }
-        let of_topic = TopicPartition::of(topic, 0)..=TopicPartition::of(topic, i32::MAX);
-        for (name, _) in copies.range(of_topic) {
-            partitions.entry(Arc::clone(group)).or_default().push(name);
-        }
-    }
-    partitions
+    are_copied: bool,
+) -> Vec<Arc<str>> {
+    let groups: BTreeSet<_> = all_recorded_offsets(records)
+        .filter(|(topic, ..)| !are_copied || partitions_of(copies, topic).next().is_some())
+        .map(|(_, group, _)| group)
+        .filter(|group| !shares.contains(*group))
+        .collect();
+    groups.into_iter().cloned().collect()
+}
+
+/// Returns the partitions in `copies` of each topic in which a group has one of its `offsets`. The
+/// group's state records do not tell which topics it reads, because they can outlive its offsets.
+fn partitions_to_check<'c>(offsets: &Offsets, copies: &'c Copies) -> Vec<&'c TopicPartition> {
+    let topics: BTreeSet<_> = offsets.keys().map(|name| &name.topic).collect();
+    topics
+        .into_iter()
+        .flat_map(|topic| partitions_of(copies, topic))
+        .collect()
 }
 
 /// Moves groups without a valid offset to the log start offset, where they may reprocess records
@@ -69,26 +85,21 @@ pub(super) async fn repair(
         .await
         .map_err(passing)?;
 
-    let mut partitions = partitions_by_group(&records.all, copies, shares);
-
-    let names: BTreeSet<TopicPartition> = partitions.values().flatten().copied().cloned().collect();
-    let groups = Vec::from_iter(partitions.keys().cloned());
+    let groups = groups_to_check(&records.all, copies, shares, are_copied);
     let mut stats = RoundStats::default();
-    let (logs, _) = logs(&context.destination, names, context.request_timeout).await;
     let at_destination = read_destination(context, &groups, shares, &mut stats).await;
+
+    let mut names = BTreeSet::new();
+    for group in at_destination.values() {
+        let partitions = partitions_to_check(&group.offsets, copies);
+        names.extend(partitions.into_iter().cloned());
+    }
+    let (logs, _) = logs(&context.destination, names, context.request_timeout).await;
 
     let mut consumer_offsets = OffsetsByGroup::new();
     for (group, at_destination) in &at_destination {
         let mut moved = Offsets::new();
-        // A group's state record can outlive its offsets, so check only the topics in which the
-        // group still has an offset.
-        let topics: BTreeSet<_> = at_destination
-            .offsets
-            .keys()
-            .map(|name| &name.topic)
-            .collect();
-        let names = partitions.remove(group).unwrap_or_default().into_iter();
-        for name in names.filter(|name| topics.contains(&name.topic)) {
+        for name in partitions_to_check(&at_destination.offsets, copies) {
             let offset = at_destination.offsets.get(name).map(|commit| commit.offset);
             match logs.get(name).map(|log| *log.start()) {
                 None => stats.note_retriable(format!(
