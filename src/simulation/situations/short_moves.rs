@@ -12,7 +12,7 @@ use truemirror_kafka::network::peer::Peers;
 use truemirror_wire::mirror_rpc::{ALL_TOPICS, BeginSwitchRequest, BeginSwitchResponse};
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
-use super::stage::{Stage, expire, produce};
+use super::stage::{Stage, expire, log_of, produce};
 use super::table::{EAST, WEST, configure_pair, start_pair};
 use super::{is_full_suite, play};
 use crate::kafka::{Configs, Kafka};
@@ -175,6 +175,27 @@ fn a_switch_leaves_a_group_within_the_log_that_its_last_trim_leaves() {
             .expect(WEST, "switch --to west --yes", 0, "west is active")
             .await;
         assert_eq!(offset_of_billing(&stage.west), 100);
+    });
+}
+
+#[test]
+fn a_switch_does_not_move_a_group_past_records_that_only_the_standby_has_kept() {
+    play(async |stage| {
+        start_pair(stage).await;
+        commit_for_billing(&stage.east, 40);
+        stage.settle().await;
+        expire(&stage.west, "orders", 70);
+        stage.east.kill().await;
+        stage.kill(EAST).await;
+        stage.operate(WEST, "failover --to west --yes").await;
+        commit_for_billing(&stage.west, 40);
+
+        stage.east.start();
+        stage.start(EAST).await;
+        stage.settle().await;
+        stage.operate(EAST, "switch --to east --yes").await;
+        assert_eq!(log_of(&stage.east, "orders").start(), 0);
+        assert_eq!(offset_of_billing(&stage.east), 40);
     });
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use truemirror_coordinator::Upstream;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -47,17 +48,34 @@ impl LogStarts {
         }
     }
 
-    /// Raises the offsets below the source's log start offset to it. No group can read the records
-    /// in between, and an offset outside the log would make it apply `auto.offset.reset`.
-    pub(super) fn raise(&self, at_source: &mut OffsetsByGroup) {
+    /// Raises the offsets below the source's log start offset to it, if the final trim deletes the
+    /// records in between. An offset outside the log would make a group apply `auto.offset.reset`.
+    pub(super) fn raise(
+        &self,
+        context: &MirrorContext,
+        upstream: &Upstream,
+        at_source: &mut OffsetsByGroup,
+    ) {
+        let model = context.states.model();
+        let topic_ids = model.pick_topics(&context.mirror, |topic| Some(topic.source_topic_id));
+
+        // A copy keeps the records that its source has lost as the standby, or through a shorter
+        // retention than intended (`mirror/partition/history.rs`). A group can still read them
+        // there, and must not skip them.
+        let is_kept = |name: &TopicPartition, start: i64| {
+            let source = upstream.model().zip(topic_ids.get(&name.topic));
+            source.is_some_and(|(source_model, &id)| {
+                source_model.active_from(name, id) >= Some(start)
+                    || source_model.has_unintended_retention(&name.topic, id)
+            })
+        };
+
         for (name, committed) in at_source.values_mut().flatten() {
-            if let Some(start) = self
-                .0
-                .source
-                .get(name)
-                .filter(|start| committed.offset < **start)
+            if let Some(&start) = self.0.source.get(name)
+                && committed.offset < start
+                && !is_kept(name, start)
             {
-                *committed = commit_of(*start);
+                *committed = commit_of(start);
             }
         }
     }

@@ -50,6 +50,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The job that copies the committed offsets of one mirror.
 pub(super) struct OffsetCopy {
     pub(super) context: MirrorContext,
+    upstream: Upstream,
     settings: Groups,
     pub(super) commit_wait: CommitWait,
     /// The offsets on the destination that truemirror committed itself.
@@ -82,6 +83,7 @@ impl OffsetCopy {
     pub(super) fn new(context: MirrorContext, upstream: Upstream, settings: Groups) -> Self {
         Self {
             context,
+            upstream: upstream.clone(),
             commit_wait: CommitWait::new(&settings),
             settings,
             ours: OurOffsets::new(),
@@ -257,7 +259,7 @@ impl OffsetCopy {
 
         if let Some(log_starts) = log_starts {
             log_starts.compare(&copies, stats);
-            log_starts.raise(&mut at_source);
+            log_starts.raise(&context, &self.upstream, &mut at_source);
         }
         if took_over {
             self.idle = IdleGroups::default();
