@@ -4,6 +4,7 @@
 use super::play;
 use super::stage::Host;
 use super::table::{EAST, WEST, configuration, lose_east_and_fail_over, start_pair};
+use crate::kafka::Configs;
 
 #[test]
 fn a_destination_topic_deleted_during_a_restart_is_mirrored_again() {
@@ -62,5 +63,28 @@ fn a_topic_that_the_old_cluster_has_lost_blocks_the_failback() {
         assert!(status.contains(start), "{status}");
         stage.operate(EAST, &format!("{start} --yes")).await;
         stage.operate(EAST, "switch --to east --yes").await;
+    });
+}
+
+/// The state topic has two partitions of `orders`, and the restarted process finds only one.
+#[test]
+fn a_failover_completes_after_a_copy_was_replaced_by_a_smaller_topic() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.kill(WEST).await;
+        stage.west.change(|state| {
+            state.delete_topic("orders");
+            state.create_topic("orders", 1, Configs::new());
+        });
+        stage.east.kill().await;
+        stage.kill(EAST).await;
+        stage.start(WEST).await;
+
+        stage.operate(WEST, "failover --to west --yes").await;
+
+        // The replacement belongs to whoever created it, so the stop leaves it as it is.
+        let state = stage.west.state();
+        let partitions = &state.topics["orders"].partitions;
+        assert_eq!((partitions.len(), partitions[0].log.end()), (1, 0));
     });
 }

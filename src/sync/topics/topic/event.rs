@@ -122,7 +122,8 @@ impl Topic {
                 let is_stopped = self.follow_start(record, effects);
                 let is_recreated = self.follow_recreation(context, record, effects);
                 let is_restored = self.follow_restore(record);
-                if is_stopped || is_recreated || is_restored {
+                let has_lost = self.follow_lost_partitions(context, record);
+                if is_stopped || is_recreated || is_restored || has_lost {
                     return FollowUp::Publish;
                 }
             }

@@ -292,6 +292,9 @@ impl Topic {
         let desired = context.prepared_for(name);
 
         if desired == DesiredState::Stopped && self.is_ready() {
+            if let Some(record) = context.record(name) {
+                self.follow_lost_partitions(context, &record);
+            }
             self.follow_added(context);
         }
 
