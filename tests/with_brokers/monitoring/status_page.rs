@@ -56,10 +56,10 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     let page = shows(
         &mut daemon,
         "1 of 2 partitions are mirroring; 1 FAILED",
-        "&lt;img src=x&gt;",
+        "key hidden, value hidden",
     )
     .await;
-    assert!(!page.contains("<img"), "{page}");
+    assert!(!page.contains("img src"), "{page}");
 
     source.proxy().set_mode_of_all(Mode::Refuse);
     let is_gone = |status: &serde_json::Value| status["mirrors"][0]["source"]["reachable"] == false;
