@@ -19,7 +19,7 @@ use truemirror_domain::topics::desired::{
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 
-use super::phase::{Change, CopySighting};
+use super::phase::{Change, CopySighting, TopicPhase};
 use super::{Failure, Topic, write_states};
 use crate::topics::context::Context;
 use crate::topics::describe::{count, is_led};
@@ -393,6 +393,37 @@ impl Topic {
                         .lacks(self.entry.destination_topic_id))
         };
         context.coordinates() && context.record(&self.name).is_some_and(lacks_id)
+    }
+
+    /// Makes a stop include the partitions that were lost when somebody replaced the copy with a
+    /// smaller topic. A stop waits for every partition in the state topic, but a process that never
+    /// saw the copy knows only those of the replacement. The id of the copy is taken too, because
+    /// it tells the owners that these partitions have no log to wait for. Returns true if the data
+    /// path must be told.
+    pub(super) fn follow_lost_partitions(
+        &mut self,
+        context: &Context,
+        record: &TopicValue,
+    ) -> bool {
+        let copy_id = record.destination_topic_id;
+        if copy_id.may_be(self.entry.destination_topic_id)
+            || self.phase != TopicPhase::Ready
+            || record.recreating.is_some()
+            || context.prepared_for(&self.name) != DesiredState::Stopped
+        {
+            return false;
+        }
+
+        let last_unstopped = (self.entry.partitions..i32::MAX)
+            .map_while(|index| Some((index, context.partition(&self.name, index)?)))
+            .filter(|(_, value)| value.state != PartitionState::Stopped)
+            .last();
+        let Some((index, _)) = last_unstopped else {
+            return false;
+        };
+        self.entry.partitions = index.saturating_add(1);
+        self.entry.destination_topic_id = copy_id;
+        true
     }
 
     /// Raises the partition count to include the partitions that were added during the stop. A stop

@@ -99,37 +99,6 @@ impl Topic {
         is_restored
     }
 
-    /// Makes a stop include the partitions that were lost when somebody replaced the copy with a
-    /// smaller topic. A stop waits for every partition in the state topic, but a process that never
-    /// saw the copy knows only those of the replacement. The id of the copy is taken too, because
-    /// it tells the owners that these partitions have no log to wait for. Returns true if the data
-    /// path must be told.
-    pub(super) fn follow_lost_partitions(
-        &mut self,
-        context: &Context,
-        record: &TopicValue,
-    ) -> bool {
-        let copy_id = record.destination_topic_id;
-        if copy_id.may_be(self.entry.destination_topic_id)
-            || self.phase != TopicPhase::Ready
-            || record.recreating.is_some()
-            || context.prepared_for(&self.name) != DesiredState::Stopped
-        {
-            return false;
-        }
-
-        let last_unstopped = (self.entry.partitions..i32::MAX)
-            .map_while(|index| Some((index, context.partition(&self.name, index)?)))
-            .filter(|(_, value)| value.state != PartitionState::Stopped)
-            .last();
-        let Some((index, _)) = last_unstopped else {
-            return false;
-        };
-        self.entry.partitions = index.saturating_add(1);
-        self.entry.destination_topic_id = copy_id;
-        true
-    }
-
     /// Queues the repair step if a repair has begun, or if a partition differs from its source.
     pub(super) fn recreate_if_diverged(
         &mut self,
