@@ -51,6 +51,7 @@ impl MirrorService {
             log_ends: log_ends
                 .map(|(name, ends)| TopicLogEnds::new(name, ends))
                 .collect(),
+            topics_needing_permits: if needs_permits { Vec::new() } else { topics },
             ..PermitRepairsResponse::default()
         })
     }

@@ -82,7 +82,7 @@ impl TopicCommand<'_> {
         let wording = Wording {
             names,
             dry_run: self.dry_run,
-            needs_permits: to_approve.needs_permits,
+            to_approve: &to_approve,
         };
         let mut text = removal_text(&removals, wording);
         if !text.is_empty() && self.clusters.is_pair() {

@@ -119,7 +119,7 @@ impl Previewer {
                 BTreeSet::from_iter(to_approve.log_ends.iter().map(|ends| &ends.topic_name));
             let mut is_complete = true;
             for topic in &mut removals.topics {
-                if to_approve.needs_permits
+                if to_approve.needs_permit(&topic.topic_name)
                     && is_known(topic)
                     && !with_ends.contains(&topic.topic_name)
                 {
@@ -259,8 +259,8 @@ pub(super) fn is_known(topic: &TopicRemoval) -> bool {
 pub(super) struct Wording<'w> {
     pub(super) names: BySide<&'w str>,
     pub(super) dry_run: bool,
-    /// Whether a repair may remove only records that a preview has shown.
-    pub(super) needs_permits: bool,
+    /// Tells which topics need a permit.
+    pub(super) to_approve: &'w PermitRepairsResponse,
 }
 
 /// A paragraph for each topic; empty if nothing is removed.
@@ -271,7 +271,7 @@ pub(super) fn removal_text(removals: &MirrorRemovals, wording: Wording<'_>) -> S
     for topic in &removals.topics {
         if is_known(topic) {
             lines.extend(known_removal_lines(topic, names, will, removals.rescue));
-        } else if wording.needs_permits {
+        } else if wording.to_approve.needs_permit(&topic.topic_name) {
             lines.extend(unpermitted_lines(topic, names));
         } else {
             lines.extend(unknown_removal_lines(topic, names, will));
@@ -412,7 +412,7 @@ c: truemirror would DELETE an unknown number of records on us if the topic has d
         let wording = Wording {
             names,
             dry_run: true,
-            needs_permits: false,
+            to_approve: &PermitRepairsResponse::default(),
         };
         assert_eq!(removal_text(&removals, wording), wanted);
     }

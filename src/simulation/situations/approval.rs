@@ -304,6 +304,30 @@ fn a_leader_election_during_the_preview_does_not_cost_the_approval() {
 }
 
 #[test]
+fn recover_says_that_it_approves_nothing_if_the_comparison_fails_in_a_one_way_mirror() {
+    play(async |stage| {
+        create_topic_after_failover(stage).await;
+        stage
+            .operate(INTO_WEST, "delete --mirror east-to-west")
+            .await;
+        create_tickets(&stage.east, 30);
+        stage.start(INTO_WEST).await;
+        stage.settle().await;
+
+        stage
+            .east
+            .change(|state| state.partition("tickets", 0).unwrap().lose_leader());
+        let repair = "recover --topics tickets --yes";
+        let warning = "this command does not approve their removal";
+        stage.expect(INTO_WEST, repair, 0, warning).await;
+
+        stage.east.change(State::start_brokers);
+        stage.settle().await;
+        assert_tickets_wait_for(stage, "recover").await;
+    });
+}
+
+#[test]
 fn deleting_a_mirror_does_not_approve_repairing_a_topic_that_it_never_mirrored() {
     play(async |stage| {
         create_topic_after_failover(stage).await;

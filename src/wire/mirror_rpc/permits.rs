@@ -39,6 +39,17 @@ wire_struct! {
         /// Leaves out a topic that the destination lacks, or whose leaders have not all responded.
         log_ends: Vec<TopicLogEnds> [0..],
     }
+    tagged {
+        /// If `needs_permits` is false: the described topics whose repair needs approval anyway.
+        0 => topics_needing_permits: Vec<Arc<str>> [0..],
+    }
+}
+
+impl PermitRepairsResponse {
+    /// True if a repair of the topic may remove only records that a preview has shown.
+    pub fn needs_permit(&self, topic: &Arc<str>) -> bool {
+        self.needs_permits || self.topics_needing_permits.contains(topic)
+    }
 }
 
 wire_struct! {
