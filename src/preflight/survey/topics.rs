@@ -245,7 +245,7 @@ pub(crate) async fn plan_topics(
     for (name, partitions) in requested {
         let here = clusters.destination.listing.topics.get(&name);
         let known = clusters.states.topic(&mirror, &name);
-        let mut claims = TopicUsage {
+        let mut usage = TopicUsage {
             copy: Seen::found(here.map(|here| here.topic_id)),
             reverse_mirror: there.and_then(|(there, ours)| there.mirrors_from(ours, &name).pop()),
             on_divergence: Some(clusters.mirror.policy.on_divergence),
@@ -254,7 +254,7 @@ pub(crate) async fn plan_topics(
         // If an earlier mirror of the same configuration also selects this new topic, `run` would
         // assign the topic to that mirror first.
         if let (None, Some(earlier)) = (&known, taken.get(&name)) {
-            claims
+            usage
                 .others
                 .insert(Arc::clone(earlier), MirrorTopicState::Mirrored);
         }
@@ -280,7 +280,7 @@ pub(crate) async fn plan_topics(
             Some(TopicPlan::StandsBy(pairing.reason(reason, from_ref(&name))))
         } else if known.desired != DesiredState::Mirroring {
             Some(TopicPlan::Leave(known.desired))
-        } else if let Standing::Refused(blocker) = claims.standing() {
+        } else if let Standing::Refused(blocker) = usage.standing() {
             Some(TopicPlan::Taken {
                 reason: blocker.in_words(&mirror, &name),
                 by: TakenBy::OtherMirror(blocker),
