@@ -231,6 +231,18 @@ async fn create_topic_after_failover(stage: &mut Stage) {
     create_tickets(&stage.west, 25);
 }
 
+/// Deletes the mirror after its failover, and adds it again once both clusters have a topic
+/// `tickets` of their own.
+async fn add_mirror_again_with_tickets_on_both(stage: &mut Stage) {
+    create_topic_after_failover(stage).await;
+    stage
+        .operate(INTO_WEST, "delete --mirror east-to-west")
+        .await;
+
+    create_tickets(&stage.east, 30);
+    stage.start(INTO_WEST).await;
+}
+
 fn create_tickets(cluster: &Kafka, records: i64) {
     cluster.change(|state| state.create_topic("tickets", 2, Configs::new()));
     if records > 0 {
@@ -306,12 +318,7 @@ fn a_leader_election_during_the_preview_does_not_cost_the_approval() {
 #[test]
 fn recover_says_that_it_approves_nothing_if_the_comparison_fails_in_a_one_way_mirror() {
     play(async |stage| {
-        create_topic_after_failover(stage).await;
-        stage
-            .operate(INTO_WEST, "delete --mirror east-to-west")
-            .await;
-        create_tickets(&stage.east, 30);
-        stage.start(INTO_WEST).await;
+        add_mirror_again_with_tickets_on_both(stage).await;
         stage.settle().await;
 
         stage
@@ -330,13 +337,7 @@ fn recover_says_that_it_approves_nothing_if_the_comparison_fails_in_a_one_way_mi
 #[test]
 fn deleting_a_mirror_does_not_approve_repairing_a_topic_that_it_never_mirrored() {
     play(async |stage| {
-        create_topic_after_failover(stage).await;
-        stage
-            .operate(INTO_WEST, "delete --mirror east-to-west")
-            .await;
-
-        create_tickets(&stage.east, 30);
-        stage.start(INTO_WEST).await;
+        add_mirror_again_with_tickets_on_both(stage).await;
         assert_tickets_wait_for(stage, "recover").await;
     });
 }
