@@ -160,8 +160,8 @@ impl Endings {
     /// Removes the stored switch and failover commands of topics that no longer exist. Such a
     /// command applies to the destination topic that it made writable. It therefore survives a
     /// rebuild of the other cluster, and is removed only when that topic is missing from the
-    /// metadata twice in a row. The code that plans the direction of mirroring already ignores it
-    /// after the first time.
+    /// metadata twice in a row, and again in a request by name. The code that plans the direction
+    /// of mirroring already ignores it after the first time.
     fn forget_commands(
         &mut self,
         context: &Arc<Context>,
@@ -170,11 +170,10 @@ impl Endings {
     ) {
         let mut obsolete = BTreeMap::new();
         for (scope, commands) in context.states.model().commands(&context.mirror) {
-            // A topic with a state record is in use, or has yet to end. An entry without a command
-            // of this site has not made this cluster active, so it may go even if the topic exists.
+            // A topic with a state record is in use, or has yet to end.
             if let Scope::Topic(name) = scope
                 && context.record(&name).is_none()
-                && (commands.own.is_none() || is_gone(commands.topic_id, destination.id_of(&name)))
+                && is_obsolete(&name, &commands, destination)
             {
                 obsolete.insert(name, commands);
             }
@@ -185,13 +184,31 @@ impl Endings {
         if context.coordinates() && !obsolete.is_empty() {
             let context = Arc::clone(context);
             effects.push(Effect::run(async move {
-                let forgotten = context.states.forget_commands(&context.mirror, obsolete);
                 Event::Written {
-                    succeeded: forgotten.await.is_ok(),
+                    succeeded: forget(&context, obsolete).await.is_ok(),
                 }
             }));
         }
     }
+}
+
+/// An entry without a command of this site has not made this cluster active, so it may go even if
+/// its topic exists.
+fn is_obsolete(topic: &str, commands: &Commands, destination: &Metadata) -> bool {
+    commands.own.is_none() || is_gone(commands.topic_id, destination.id_of(topic))
+}
+
+/// Removes the stored commands whose topics are gone, and not just hidden from truemirror.
+async fn forget(
+    context: &Context,
+    mut obsolete: BTreeMap<Arc<str>, Commands>,
+) -> Result<(), StepError> {
+    let names = Topics::Named(obsolete.keys().cloned().collect());
+    let destination = context.destination.refresh(names).await?;
+    obsolete.retain(|name, commands| is_obsolete(name, commands, &destination));
+
+    let states = &context.states;
+    Ok(states.forget_commands(&context.mirror, obsolete).await?)
 }
 
 /// Marks the state records as ended if both clusters confirm that their topics are gone.
