@@ -629,7 +629,7 @@ impl<'s> SwitchRun<'s> {
     async fn abort(&mut self) -> Result<(), Interrupted> {
         let reason = self.switch.reason.clone();
         if self.switch.options.fence {
-            self.lift_fence().await;
+            self.lift_fence().await?;
         }
 
         self.record(SwitchStep::GivenUp, reason.as_deref()).await?;
@@ -637,7 +637,7 @@ impl<'s> SwitchRun<'s> {
         let site = self.switcher.context().destination.name();
         warn!(
             ended_command = "switch", site, result = "given up", %mirror, switch = self.switch.id,
-            reason = reason.as_deref(), "the switch was aborted; mirroring continues"
+            reason = reason.as_deref(), "the switch was aborted"
         );
         Ok(())
     }
@@ -645,14 +645,16 @@ impl<'s> SwitchRun<'s> {
     /// Removes the write fence of an aborted switch from the topics that are still mirrored. A
     /// topic that has failed over in the meantime is writable on the destination, so its fence
     /// stays. Otherwise both clusters would accept writes.
-    async fn lift_fence(&mut self) {
+    async fn lift_fence(&mut self) -> Result<(), Interrupted> {
         let switcher = self.switcher;
         let context = switcher.context();
         let source = switcher.source_name();
 
+        // The read model may not show a failover yet that has just aborted this switch.
+        let (_, records) = context.states.records_here(&context.mirror).await?;
         let mut mirrored = self.switch.topics.clone();
         mirrored.retain(|topic| {
-            let record = context.states.model().topic(&context.mirror, topic);
+            let record = records.get(topic);
             record.is_none_or(|record| record.desired != DesiredState::Stopped)
         });
         if mirrored.len() < self.switch.topics.len() {
@@ -663,7 +665,7 @@ impl<'s> SwitchRun<'s> {
 
         let lifted = timeout(LIFT_TIMEOUT, switcher.fence.lift(&mirrored)).await;
         let failure = match lifted {
-            Ok(Ok(())) => return,
+            Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => chain(&error).to_string(),
             Err(_) => format!(
                 "{source} is unreachable. To get the command that removes the fence, run: \
@@ -675,5 +677,6 @@ impl<'s> SwitchRun<'s> {
             "{source} may still deny writes; truemirror keeps trying to remove the write fence: \
              {failure}"
         ));
+        Ok(())
     }
 }
