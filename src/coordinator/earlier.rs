@@ -69,10 +69,8 @@ impl Earlier<'_> {
             .collect()
     }
 
-    /// Returns, for each partition, the lowest offset that the source can have had while clients
-    /// used it. It lacks older records because mirroring into it skipped them, or because it lost
-    /// them while it was the standby. `i64::MAX` if that offset is unknown, or if the source's
-    /// retention is shorter than intended.
+    /// Returns [`Self::partition_began_at`] for each partition of a topic, with `i64::MAX` for an
+    /// unknown offset.
     #[doc(hidden)]
     pub fn source_began_at(
         &self,
@@ -80,31 +78,31 @@ impl Earlier<'_> {
         ids: BySide<TopicId>,
         partitions: i32,
     ) -> OffsetsByPartition {
-        let without_note = if self.is_direction_chosen(topic) {
-            i64::MAX
-        } else {
-            0
-        };
-
-        let began_at = |index| {
-            let name = TopicPartition::of(topic, index);
-            let noted_here = self.here.first_offset(&name, ids.reversed());
-            let Some((there, _)) = self.there else {
-                return noted_here.max(without_note);
-            };
-
-            if there.has_unintended_retention(topic, ids.source) {
-                return i64::MAX;
-            }
-
-            let active_from = there.active_from(&name, ids.source).unwrap_or(without_note);
-            noted_here
-                .max(there.first_offset(&name, ids.reversed()))
-                .max(active_from)
-        };
+        let began_at = |index| self.partition_began_at(&TopicPartition::of(topic, index), ids);
         (0..partitions)
-            .map(|index| (index, began_at(index)))
+            .map(|index| (index, began_at(index).unwrap_or(i64::MAX)))
             .collect()
+    }
+
+    /// Returns the lowest offset that the source can have had while clients used it. It lacks older
+    /// records because mirroring into it skipped them, or because it lost them while it was the
+    /// standby. `None` if that offset is unknown, or if the source's retention is shorter than
+    /// intended.
+    #[doc(hidden)]
+    pub fn partition_began_at(&self, name: &TopicPartition, ids: BySide<TopicId>) -> Option<i64> {
+        let without_note = || (!self.is_direction_chosen(&name.topic)).then_some(0);
+        let noted_here = self.here.first_offset(name, ids.reversed());
+        let Some((there, _)) = self.there else {
+            return Some(noted_here.max(without_note()?));
+        };
+
+        if there.has_unintended_retention(&name.topic, ids.source) {
+            return None;
+        }
+
+        let active_from = there.active_from(name, ids.source).or_else(without_note)?;
+        let noted_there = there.first_offset(name, ids.reversed());
+        Some(noted_here.max(noted_there).max(active_from))
     }
 
     /// True if the topic has mirrors in both directions, and an operator has chosen its active

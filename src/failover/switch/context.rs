@@ -79,6 +79,7 @@ impl Switcher {
             return Ok(SwitchRound {
                 deferred: None,
                 may_skip: true,
+                warning: None,
             });
         };
 

@@ -102,7 +102,7 @@ pub(super) struct SwitchRun<'s> {
     switch: SwitchValue,
     /// `None` until this process has prepared the switch.
     prepared: Option<Prepared>,
-    /// The warnings about share groups, the write fence and the ACL sync. Each offset sync replaces
+    /// The warnings about groups, the write fence and the ACL sync. Each offset sync replaces
     /// them, because a cause can go away while the switch waits.
     last_warnings: Vec<String>,
     listing: Option<Listing>,
@@ -351,6 +351,7 @@ impl<'s> SwitchRun<'s> {
         if let Some(reason) = round.deferred {
             return Err(Event::Waiting(reason));
         }
+        self.last_warnings.extend(round.warning);
 
         // The full check takes time, so it runs only if the offset sync alone cannot show that the
         // stop is safe.

@@ -200,6 +200,28 @@ fn a_switch_does_not_move_a_group_past_records_that_only_the_standby_has_kept() 
 }
 
 #[test]
+fn a_switch_leaves_and_names_a_group_if_it_is_unknown_which_records_the_standby_keeps() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.kill(EAST).await;
+        stage.kill(WEST).await;
+        stage.west.state().delete_topic("__mirror_state");
+        expire(&stage.east, "orders", 70);
+
+        stage.start_together(&[WEST, EAST]).await;
+        stage
+            .operate(WEST, "start --mirror east-to-west --all --yes")
+            .await;
+        let warning = "west may delete those records too: billing. Start their consumers with";
+        stage
+            .expect(WEST, "switch --to west --yes", 0, warning)
+            .await;
+        assert_eq!(log_of(&stage.west, "orders").start(), 0);
+        assert_eq!(offset_of_billing(&stage.west), 40);
+    });
+}
+
+#[test]
 fn clients_write_before_the_configs_are_restored_and_the_change_of_an_owner_survives() {
     for command in ["switch", "failover"] {
         play(async |stage| {

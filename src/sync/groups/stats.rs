@@ -39,6 +39,8 @@ pub(super) struct RoundStats {
     /// In the round of a switch: true if a group's offset or a log start offset is higher on the
     /// destination.
     pub(super) may_skip: bool,
+    /// In the round of a switch: a warning about groups whose offsets may end up outside the log.
+    pub(super) warning: Option<String>,
     pub(super) failed: u64,
     /// The groups for which a group or topic permission is missing.
     pub(super) denied: BTreeSet<Arc<str>>,

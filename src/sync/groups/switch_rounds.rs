@@ -15,6 +15,8 @@ pub struct SwitchRound {
     pub deferred: Option<String>,
     /// False if the round's reads prove that no group would skip a record on the destination.
     pub may_skip: bool,
+    /// Names the groups whose offsets may end up outside the log.
+    pub warning: Option<String>,
 }
 
 /// The topics of a switch, and the sender of the result.

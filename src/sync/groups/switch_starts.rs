@@ -2,8 +2,11 @@
 //! every group within the log that the final trims will leave.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use truemirror_coordinator::Upstream;
+use truemirror_coordinator::{Earlier, Upstream};
+use truemirror_domain::gate::Destruction;
+use truemirror_domain::names::abridged;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -50,33 +53,74 @@ impl LogStarts {
 
     /// Raises the offsets below the source's log start offset to it, if the final trim deletes the
     /// records in between. An offset outside the log would make a group apply `auto.offset.reset`.
+    ///
+    /// A copy keeps the records that its source has lost as the standby, and a group must not skip
+    /// them. If it is unknown whether the copy keeps them, the offset stays, and the returned
+    /// warning names the group.
     pub(super) fn raise(
         &self,
         context: &MirrorContext,
         upstream: &Upstream,
         at_source: &mut OffsetsByGroup,
-    ) {
-        let model = context.states.model();
-        let topic_ids = model.pick_topics(&context.mirror, |topic| Some(topic.source_topic_id));
-
-        // A copy keeps the records that its source has lost as the standby, or through a shorter
-        // retention than intended (`mirror/partition/history.rs`). A group can still read them
-        // there, and must not skip them.
-        let is_kept = |name: &TopicPartition, start: i64| {
-            let source = upstream.model().zip(topic_ids.get(&name.topic));
-            source.is_some_and(|(source_model, &id)| {
-                source_model.active_from(name, id) >= Some(start)
-                    || source_model.has_unintended_retention(&name.topic, id)
-            })
+    ) -> Option<String> {
+        let destination_id = context.destination.cluster_id();
+        let earlier = Earlier {
+            mirror: &context.mirror,
+            here: context.states.model(),
+            there: upstream.model().zip(destination_id.as_ref()),
         };
 
-        for (name, committed) in at_source.values_mut().flatten() {
-            if let Some(&start) = self.0.source.get(name)
-                && committed.offset < start
-                && !is_kept(name, start)
-            {
-                *committed = commit_of(start);
+        let mut uncertain = BTreeMap::new();
+        for (group, offsets) in at_source {
+            for (name, committed) in offsets {
+                let source_start = self.0.source.get(name).copied().unwrap_or(0);
+                if committed.offset >= source_start {
+                    continue;
+                }
+
+                match self.follows_start(&earlier, name, source_start) {
+                    Some(true) => *committed = commit_of(source_start),
+                    Some(false) => {}
+                    None => {
+                        uncertain.insert(Arc::clone(group), name.clone());
+                    }
+                }
             }
         }
+
+        let partition = uncertain.values().next()?;
+        let groups = Vec::from_iter(uncertain.keys().cloned());
+        Some(format!(
+            "some groups have an offset below the log start offset on {}, for example in \
+             {partition}, and {} may delete those records too: {}. Start their consumers with \
+             auto.offset.reset=earliest, or they may skip to the end",
+            context.source.name(),
+            context.destination.name(),
+            abridged(&groups, 5),
+        ))
+    }
+
+    /// True if the copy will have no record below `source_start` after the final trim. `None` if
+    /// that is unknown.
+    fn follows_start(
+        &self,
+        earlier: &Earlier<'_>,
+        name: &TopicPartition,
+        source_start: i64,
+    ) -> Option<bool> {
+        if self.0.destination.get(name) >= Some(&source_start) {
+            return Some(true);
+        }
+
+        let record = earlier.here.topic(earlier.mirror, &name.topic)?;
+        let ids = BySide {
+            source: record.source_topic_id,
+            destination: record.destination_topic_id,
+        };
+        let trim = Destruction::LogStart {
+            source_start,
+            kept_below: earlier.partition_began_at(name, ids)?,
+        };
+        Some(trim.clearance().is_some())
     }
 }

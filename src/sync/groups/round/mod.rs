@@ -164,6 +164,7 @@ impl OffsetCopy {
         Ok(SwitchRound {
             deferred: stats.deferred,
             may_skip: stats.may_skip,
+            warning: stats.warning,
         })
     }
 
@@ -259,7 +260,7 @@ impl OffsetCopy {
 
         if let Some(log_starts) = log_starts {
             log_starts.compare(&copies, stats);
-            log_starts.raise(&context, &self.upstream, &mut at_source);
+            stats.warning = log_starts.raise(&context, &self.upstream, &mut at_source);
         }
         if took_over {
             self.idle = IdleGroups::default();
