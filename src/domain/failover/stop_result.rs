@@ -52,6 +52,20 @@ impl StoppedPartition {
         }
     }
 
+    /// The source's end offset in its first known response during the stop.
+    pub(crate) fn first_source_end(&self) -> Option<i64> {
+        match self.ending {
+            // Later reads of the source can include records that it received after the stop.
+            Ending::CaughtUp => Some(self.end_offset),
+            // The owner reads `decided_end` once, before it copies the last records.
+            Ending::SourceUnresponsive | Ending::GivenUp | Ending::Halted => {
+                self.decided_end.or(self.source_end_offset)
+            }
+            // No owner has reported an offset, so the only response is that to the final count.
+            Ending::Unreported | Ending::Uncopied => self.source_end_offset,
+        }
+    }
+
     /// Refines the bounds of the missing records that the owner reported, using a later read of the
     /// source.
     pub fn with_tail(self, tail: SourceTail) -> Self {

@@ -188,14 +188,11 @@ impl Draft<'_> {
         }
 
         // If the source was unreachable when the command began, the offsets of its first response
-        // stand in. The owner of a partition reads `decided_end` once, before it catches up.
+        // stand in.
         let was_unreachable = !note.source_has_answered;
-        let first_ends = result.partitions.iter().filter_map(|(index, partition)| {
-            Some((
-                *index,
-                partition.decided_end.or(partition.source_end_offset)?,
-            ))
-        });
+        let partitions = result.partitions.iter();
+        let first_ends = partitions
+            .filter_map(|(index, partition)| Some((*index, partition.first_source_end()?)));
         let topic_id = self.topic(mirror, topic).map(|old| old.source_topic_id);
         let first_ends = LogOffsets::new(topic_id.unwrap_or_default(), first_ends.collect());
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::approval::rescued;
+use super::cut_off_process::{SECOND_WEST, start_pair_with_spare_host};
 use super::stage::{Stage, log_of, produce, produce_to};
 use super::table::{EAST, WEST, lose_east_and_fail_over, start_pair};
 use super::{play, play_with_brokers};
@@ -18,6 +19,7 @@ const NO_APPROVAL: &str = "approved their removal";
 
 /// The listener's port, by which the network knows the host.
 const WEST_HOST: u16 = 9_494;
+const SECOND_WEST_HOST: u16 = 9_498;
 
 /// Leaves 20 records unmirrored on east, whose process is down.
 async fn fall_behind(stage: &mut Stage) {
@@ -144,6 +146,34 @@ fn a_disaster_needs_no_approval_after_its_loss_was_dismissed() {
 
         assert_eq!(log_of(&stage.east, "orders").end(), 105);
     });
+}
+
+#[test]
+fn a_disaster_needs_no_approval_if_the_cluster_returns_while_an_owner_cannot_report() {
+    // Either process may be the coordinator, whose result waits for the report of the other.
+    for path in [(WEST_HOST, SECOND_WEST_HOST), (SECOND_WEST_HOST, WEST_HOST)] {
+        play(async |stage| {
+            start_pair_with_spare_host(stage).await;
+            stage.start(SECOND_WEST).await;
+            stage.east.kill().await;
+            stage.kill(EAST).await;
+            produce_to(&stage.east, "orders", 0, 20);
+            produce_to(&stage.east, "orders", 1, 20);
+
+            stage
+                .expect(WEST, "stop --mirror east-to-west --all --yes", 0, "")
+                .await;
+            network::change(|cuts| cuts.extend([(path, Cut::Silent)]));
+            sleep(Duration::from_secs(1)).await;
+            stage.east.start();
+            stage.settle().await;
+            network::change(BTreeMap::clear);
+
+            stage.start(EAST).await;
+            let end_on_west = log_of(&stage.west, "orders").end();
+            assert_eq!(log_of(&stage.east, "orders").end(), end_on_west);
+        });
+    }
 }
 
 #[test]
