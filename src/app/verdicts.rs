@@ -13,6 +13,7 @@ use truemirror_domain::address::Address;
 use truemirror_domain::assign::offers::Paths;
 use truemirror_domain::comparison::{ClusterDifference, JobReads};
 use truemirror_domain::failover::observation::Observations;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::TopicGate;
@@ -170,10 +171,31 @@ impl View {
             Ok((verdicts, None)) | Err(verdicts) => verdicts,
         };
 
-        if let Some((own, age)) = verdicts.first_mut().zip(mirror.jobs.commit_age()) {
-            own.commit_age_seconds = Some(age.as_secs_f64());
+        if let Some(own) = verdicts.first_mut() {
+            if let Some(age) = mirror.jobs.commit_age() {
+                own.commit_age_seconds = Some(age.as_secs_f64());
+            }
+            self.advise_other_process(own);
         }
         verdicts
+    }
+
+    /// A process outside its group cannot ask the others of its site, which may well reach the
+    /// source. Its word alone is no reason for a failover.
+    fn advise_other_process(&self, verdict: &mut Verdict) {
+        let is_outside_group = !self.group.lease().may_decide() && self.others().is_empty();
+        if !is_outside_group || verdict.destination.answers != Some(true) {
+            return;
+        }
+
+        let findings = verdict.findings.iter_mut();
+        for finding in findings.filter(|finding| finding.is(Code::ClusterSilent)) {
+            finding.remedy = format!(
+                "the process at {} has not joined its group, so it could not ask other processes. \
+                 If the site has any, select one with --server HOST:PORT. Otherwise, {}",
+                self.this.advertised, finding.remedy
+            );
+        }
     }
 
     async fn inspect_here(

@@ -162,11 +162,13 @@ impl Judge<'_> {
     /// those commands. The applications must have been idle in between.
     pub(super) fn judge_switch(&self, readiness: &Readiness, switch: &Outcome) {
         let said_by = &readiness.said_by;
-        // The operator may have chosen a process that is down.
-        let has_reached_process = !matches!(switch.result, Err(OperateError::Unreachable { .. }));
+        // The operator may have chosen a process that is down, or that is cut off from its site and
+        // asks for another one.
+        let needs_other_process = matches!(switch.result, Err(OperateError::Unreachable { .. }))
+            || switch.errors.contains("has not joined its group");
         if said_by.is_empty()
             || switch.is_done()
-            || !has_reached_process
+            || needs_other_process
             || self.world.is_disturbed_since(readiness.story_length)
         {
             return;

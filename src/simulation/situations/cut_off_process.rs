@@ -156,3 +156,24 @@ fn start_is_rejected_if_no_process_reaches_the_source() {
         stage.expect(WEST, start, 1, "must be reachable").await;
     });
 }
+
+#[test]
+fn a_process_outside_its_group_does_not_advise_a_failover_without_a_second_opinion() {
+    play_with_brokers(2, async |stage| {
+        start_pair_with_spare_host(stage).await;
+        let mut refusals = Vec::new();
+        for broker_port in stage.west.ports() {
+            let path = (SECOND_WEST_PORT, broker_port);
+            network::change(|cuts| *cuts = [(path, Cut::Refused)].into());
+            cut(SECOND_WEST_PORT, &stage.east, Cut::Refused);
+            stage.start(SECOND_WEST).await;
+
+            let switch = stage.run(SECOND_WEST, "switch --to west --dry-run").await;
+            refusals.extend((switch.exit_code != 0).then_some(switch.stderr));
+        }
+
+        // Only one of the two brokers coordinates the group.
+        assert_eq!(refusals.len(), 1, "{refusals:?}");
+        assert!(refusals[0].contains("--server HOST:PORT"), "{refusals:?}");
+    });
+}
