@@ -145,8 +145,8 @@ impl Names {
                 start(mirror)
             ),
             WaitCause::OnlyAtStandby => format!(
-                "only the standby {source} has the topic; delete it, or if its clients use \
-                 {source}, {}",
+                "only {source} has the topic, although {destination} is active; delete it, or if \
+                 its clients use {source}, {}",
                 start(mirror)
             ),
             WaitCause::Empty => format!(

@@ -195,7 +195,7 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
             start_or_delete(facts, text, topics)
         }
         UnreadyCause::OnlyAtStandby => {
-            let text = format!("only the standby {source} has {words}");
+            let text = format!("only {source} has {words}, although {destination} is active");
             start_or_delete(facts, text, topics)
         }
         UnreadyCause::Ended => {

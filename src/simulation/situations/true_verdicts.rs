@@ -7,8 +7,9 @@ use tokio::time::sleep;
 
 use super::damage::{offset, set_offset};
 use super::play;
-use super::stage::{Stage, produce};
-use super::table::{EAST, INTO_WEST, WEST, start_mirror, start_pair};
+use super::stage::{Stage, log_of, produce};
+use super::table::{EAST, INTO_WEST, WEST, conflict, start_mirror, start_pair};
+use crate::kafka::Configs;
 
 #[test]
 fn status_of_healthy_two_way_mirroring_under_load_needs_no_action() {
@@ -120,6 +121,31 @@ fn status_does_not_suggest_a_reverse_mirror_for_prefixed_topics() {
         let status = stage.run(INTO_WEST, "status").await.stdout;
         assert!(status.contains("have a prefix"), "{status}");
         assert!(!status.contains("truemirror reverse"), "{status}");
+    });
+}
+
+#[test]
+fn a_topic_that_is_created_during_a_conflict_waits_and_no_cluster_is_called_the_standby() {
+    play(async |stage| {
+        conflict(stage).await;
+        stage.west.state().delete_topic("invoices");
+        stage.east.state().delete_topic("invoices");
+        stage.settle().await;
+        stage
+            .west
+            .change(|state| state.create_topic("invoices", 1, Configs::new()));
+        produce(&stage.west, "invoices", 3);
+        stage.settle().await;
+
+        let status = stage.run(WEST, "status").await.stdout;
+        assert!(
+            status.contains("only west has topic invoices, although east is active"),
+            "{status}"
+        );
+
+        let start = "start --mirror west-to-east --topics invoices --yes";
+        stage.operate(EAST, start).await;
+        assert_eq!(log_of(&stage.east, "invoices").end(), 3);
     });
 }
 

@@ -47,7 +47,8 @@ pub enum WaitCause {
     NoActiveCluster,
     /// The source has only the copy of a topic that was deleted at the destination.
     Deleted,
-    /// Only the source has this new topic, and new topics belong to the destination.
+    /// Only the source has this new topic, and new topics belong to the destination, or in a
+    /// conflict to neither cluster.
     OnlyAtStandby,
     /// The topic is empty at the source, and no command gives it a direction.
     Empty,

@@ -26,6 +26,9 @@ use crate::kafka::{APPLICATIONS, Commit, Configs, Kafka};
 const KEEP_DELETED: Duration = Duration::from_secs(40);
 const WEEK_MS: &str = "604800000";
 
+/// How long the operator waits for the copy of a new topic before running `status`.
+const NEW_TOPIC_PATIENCE: Duration = Duration::from_secs(30);
+
 /// Nobody deletes this topic.
 const PERMANENT: &str = "t0";
 const TEMPORARY: [&str; 3] = ["t1", "t2", "t3"];
@@ -340,8 +343,16 @@ impl Week<'_> {
 
         let contents = Contents::of(accident, cluster);
         let standby = &self.world.clusters[1 - self.active.get()];
+        let attempts = Attempts::default();
+        let late_at = Instant::now() + NEW_TOPIC_PATIENCE;
         self.operator
             .repeat_until_ok(async || {
+                // Two failovers in a row can end in a conflict, and no new topic is mirrored until
+                // the operator has chosen a cluster.
+                if Instant::now() > late_at && self.status_reports_conflict().await {
+                    self.follow_remedies_once(&attempts).await?;
+                }
+
                 let copy = Contents::of(accident, standby);
                 let is_mirrored = copy == contents;
                 is_mirrored
@@ -352,12 +363,21 @@ impl Week<'_> {
         contents
     }
 
-    async fn status_reports_deletion(&self, topic: &str) -> Result<(), String> {
+    async fn status(&self) -> Outcome {
         let running = self.world.mirrors[self.active.get()]
             .borrow()
             .command("status --json");
-        let outcome = running.await;
+        running.await
+    }
 
+    async fn status_reports_conflict(&self) -> bool {
+        let verdicts = statements::verdicts(&self.status().await).unwrap_or_default();
+        let mut verdicts = verdicts.iter();
+        verdicts.any(|verdict| statements::has_finding(verdict, "conflict"))
+    }
+
+    async fn status_reports_deletion(&self, topic: &str) -> Result<(), String> {
+        let outcome = self.status().await;
         let verdicts = statements::verdicts(&outcome).unwrap_or_default();
         let mut findings = verdicts.iter().flat_map(statements::findings);
         let is_reported = findings.any(|finding| {
