@@ -81,8 +81,12 @@ impl Draft<'_> {
 
             // `ActiveFrom` has the log start offsets from when this cluster became active. Clients
             // may have used the other cluster since an earlier stop, while retention continued
-            // here. So the offsets are removed, and will be stored again.
-            self.remove_note(NoteKind::ActiveFrom.of(mirror, topic));
+            // here. So the offsets are removed, and will be stored again, unless this stop only
+            // repeats the earlier one.
+            let source_ends = facts.source_ends.get(topic);
+            if ends_copy || is_promoted || !self.is_source_unchanged(mirror, topic, source_ends) {
+                self.remove_note(NoteKind::ActiveFrom.of(mirror, topic));
+            }
             if ends_copy || is_promoted {
                 let note = StopNote {
                     source_has_answered: facts.source_has_answered,
@@ -93,7 +97,7 @@ impl Draft<'_> {
                 };
                 self.set_note(mirror, topic, Note::Stop(note));
                 if facts.source_has_answered {
-                    let ends = facts.source_ends.get(topic).cloned().unwrap_or_default();
+                    let ends = source_ends.cloned().unwrap_or_default();
                     self.note_source_ends(mirror, topic, ends);
                 } else {
                     self.remove_note(NoteKind::FailoverTime.of(mirror, topic));
@@ -101,6 +105,22 @@ impl Draft<'_> {
             }
         }
         outcomes
+    }
+
+    /// True if the source still has the end offsets at which the last failover found it, so that no
+    /// producer has used it since.
+    fn is_source_unchanged(
+        &self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        source_ends: Option<&LogOffsets>,
+    ) -> bool {
+        let note = self.note(&NoteKind::FailoverTime.of(mirror, topic));
+        let point = note.and_then(Note::value::<kinds::FailoverTime>);
+        match point.map(|point| &point.old_cluster) {
+            Some(OldCluster::Responded(ends)) => source_ends == Some(ends),
+            Some(OldCluster::Unknown | OldCluster::Unreachable) | None => false,
+        }
     }
 
     fn note_source_ends(&mut self, mirror: &Arc<str>, topic: &Arc<str>, ends: LogOffsets) {

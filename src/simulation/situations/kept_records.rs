@@ -47,6 +47,21 @@ fn records_that_expired_on_a_former_standby_are_kept_on_the_other_cluster() {
 }
 
 #[test]
+fn a_repeated_failover_does_not_make_the_old_cluster_keep_what_applications_have_deleted() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.kill(EAST).await;
+        stage.operate(WEST, "failover --to west --yes").await;
+        expire(&stage.west, "orders", 30);
+        stage.operate(WEST, "failover --to west --yes").await;
+
+        stage.start(EAST).await;
+        stage.settle().await;
+        assert_eq!(log_of(&stage.east, "orders").start(), 30);
+    });
+}
+
+#[test]
 fn repairing_a_diverged_topic_after_losing_the_state_topic_also_saves_its_oldest_records() {
     play(async |stage| {
         start_pair(stage).await;
