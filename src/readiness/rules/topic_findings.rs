@@ -201,7 +201,7 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
         UnreadyCause::Ended => {
             let text = format!("both clusters have lost or replaced {words}");
             let remedy = "wait for metadata_refresh_interval to pass; truemirror then drops \
-                          its state for the old topic";
+                          its state for the old topic, in a pair only while it runs at both sites";
             Finding::new(Blocker, Code::TopicEnded, text, remedy)
         }
         UnreadyCause::TooManyPartitions => {

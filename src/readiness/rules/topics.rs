@@ -14,7 +14,7 @@ use truemirror_domain::standing::{Standing, TopicUsage};
 use truemirror_domain::state_topic::differences::{DifferenceKind, Subject};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
-use truemirror_domain::topics::ending::has_ended;
+use truemirror_domain::topics::ending::{has_ended, is_kept_copy_gone};
 use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_domain::topics::unmirrored::Survivor;
 use truemirror_kafka::cluster::Metadata;
@@ -96,7 +96,8 @@ pub(crate) fn survey_topics(facts: &MirrorFacts<'_>) -> TopicSurvey {
         .states
         .recreated_topics(facts.mirror, facts.source.metadata());
     let mut moving = facts.active_at_source - &recreated;
-    let ended = ended_topics(facts);
+    let mut ended = ended_topics(facts);
+    ended.extend(ended_in_reverse(facts));
 
     if let (Some(source), Some(_)) = (facts.source.metadata(), facts.destination.metadata()) {
         match facts.plan {
@@ -366,4 +367,33 @@ fn ended_topics(facts: &MirrorFacts<'_>) -> TopicNames {
         noted.contains(name) || has_ended(record, listed_source, destination_id, has_pair)
     });
     records.into_keys().collect()
+}
+
+/// Returns the source's topics whose names the reverse mirror still holds for an earlier topic.
+/// They are not mirrored until its state records have ended, so a switch would leave them behind.
+fn ended_in_reverse(facts: &MirrorFacts<'_>) -> TopicNames {
+    let Some((states, pairing)) = facts.pair_states.zip(facts.pairing.as_ref()) else {
+        return TopicNames::new();
+    };
+    let reverse_mirror = &pairing.names.pair;
+    let has_pair = true;
+
+    let mut records = states.topics(reverse_mirror);
+    records.retain(|name, record| {
+        let is_listed = facts.destination.listing.is_known();
+        let original = is_listed.then(|| facts.destination.topic_id(name));
+        record.desired != DesiredState::Stopped
+            && has_ended(record, original, facts.source.topic_id(name), has_pair)
+    });
+
+    let mut kept_copies = states.unmirrored(reverse_mirror);
+    kept_copies.retain(|name, note| {
+        note.has_lost_original() && is_kept_copy_gone(note, facts.source.topic_id(name), has_pair)
+    });
+
+    let names = records.into_keys().chain(kept_copies.into_keys());
+    names
+        .filter(|name| facts.source.topic_id(name).is_some())
+        .filter(|name| facts.situation.selector.selects_name(name))
+        .collect()
 }

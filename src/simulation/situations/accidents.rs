@@ -206,6 +206,34 @@ fn a_topic_that_was_moved_by_name_does_not_stop_the_replacement_of_another() {
 }
 
 #[test]
+fn a_switch_waits_for_a_new_topic_whose_name_the_reverse_mirror_has_not_released() {
+    for is_copy_kept in [false, true] {
+        play(async |stage| {
+            start_pair(stage, "").await;
+            let switch_by_name = format!("switch --to west --topics {TOPIC} --yes");
+            stage.operate(WEST, &switch_by_name).await;
+            if is_copy_kept {
+                delete(&stage.west, TOPIC);
+                stage.settle().await;
+            }
+            stage.kill(EAST).await;
+            delete(&stage.west, TOPIC);
+            delete(&stage.east, TOPIC);
+            create(&stage.east, TOPIC, 1, 7);
+            stage.settle().await;
+            stage.settle().await;
+
+            let switch = "switch --to west --yes";
+            stage.expect(WEST, switch, 1, "lost or replaced").await;
+            stage.start(EAST).await;
+            stage.settle().await;
+            stage.operate(WEST, switch).await;
+            assert_eq!(log_of(&stage.west, TOPIC).committed().len(), 7);
+        });
+    }
+}
+
+#[test]
 fn a_move_names_the_rescue_topics_and_the_copies_that_it_leaves_out() {
     play(async |stage| {
         create(&stage.east, "test-run", 1, 5);
