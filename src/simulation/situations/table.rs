@@ -141,8 +141,8 @@ pub(super) async fn pair_after_a_repair(stage: &mut Stage) {
     record_moves(stage, EAST, "--to east").await;
 }
 
-/// Each site has had a failover while the other site was down.
-pub(super) async fn conflict(stage: &mut Stage) {
+/// Fails a pair over to west. Then west goes down, and east returns without knowing of the failover.
+pub(super) async fn return_east_without_west(stage: &mut Stage) {
     start_pair(stage).await;
     lose_east_and_fail_over(stage).await;
 
@@ -150,6 +150,11 @@ pub(super) async fn conflict(stage: &mut Stage) {
     stage.west.kill().await;
     stage.east.start();
     stage.start(EAST).await;
+}
+
+/// Each site has had a failover while the other site was down.
+pub(super) async fn conflict(stage: &mut Stage) {
+    return_east_without_west(stage).await;
     stage.operate(EAST, "failover --to east --yes").await;
 
     stage.west.start();

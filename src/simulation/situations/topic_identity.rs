@@ -3,7 +3,7 @@
 
 use super::play;
 use super::stage::{Stage, expire, log_of, produce};
-use super::table::{EAST, INTO_WEST, WEST, lose_east_and_fail_over, start_mirror, start_pair};
+use super::table::{EAST, INTO_WEST, WEST, return_east_without_west, start_mirror, start_pair};
 use crate::kafka::Configs;
 
 const TOPIC: &str = "invoices";
@@ -145,12 +145,7 @@ fn a_hidden_topic_is_not_reported_as_deleted_and_resumes_when_it_is_visible() {
 #[test]
 fn a_failover_still_counts_after_its_topic_was_hidden_for_a_while() {
     play(async |stage| {
-        start_pair(stage).await;
-        lose_east_and_fail_over(stage).await;
-        stage.kill(WEST).await;
-        stage.west.kill().await;
-        stage.east.start();
-        stage.start(EAST).await;
+        return_east_without_west(stage).await;
         let failover = format!("failover --to east --topics {TOPIC} --yes");
         stage.operate(EAST, &failover).await;
 
