@@ -15,6 +15,7 @@ use truemirror_kafka::cluster::tools::quoted;
 use super::causes::{Problem, UnreadyCause};
 use super::deletions::{Deletion, judge_deletion};
 use super::deny_acls::with_deny_acls;
+use super::failover_loss::unstarted_finding;
 use super::failures::{failure_finding, preparation_finding, repair_finding};
 use super::processes::await_mirroring;
 use super::recreated::replacement_finding;
@@ -47,6 +48,7 @@ pub(crate) fn topic_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> V
         }
     }
 
+    findings.extend(unstarted_finding(facts, &survey.moving));
     findings.extend(survey.hidden.findings.iter().cloned());
     findings.extend(excluded_finding(facts, &survey.excluded));
     findings

@@ -1,19 +1,21 @@
-//! Scenario tests for the loss that `status` states after a cluster has lost data of its own.
+//! Scenario tests for the loss that commands state when the end offsets do not show it, for example
+//! after a cluster has lost data of its own.
 
 use serde_json::Value;
 use truemirror_domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId};
 use truemirror_wire::encode::{BatchOptions, encode_batch};
 
 use super::play;
-use super::stage::{Stage, log_of, produce};
-use super::table::{EAST, WEST, lose_east_and_fail_over, start_pair};
-use crate::kafka::Kafka;
+use super::stage::{Stage, log_of, produce, produce_to};
+use super::table::{EAST, INTO_WEST, WEST, lose_east_and_fail_over, start_mirror, start_pair};
+use crate::kafka::{Configs, Kafka};
 
 const TOPIC: &str = "orders";
 const PRODUCER: ProducerId = ProducerId(9);
 
-fn write_in_transaction(cluster: &Kafka, count: usize) {
-    let records = log_of(cluster, TOPIC).committed();
+/// Writes the first `count` records of partition 0 again, in a transaction that stays open.
+pub(super) fn write_in_transaction(cluster: &Kafka, topic: &str, count: usize) {
+    let records = log_of(cluster, topic).committed();
     let options = BatchOptions {
         flags: BatchHeader::TRANSACTIONAL,
         producer_id: PRODUCER,
@@ -22,13 +24,13 @@ fn write_in_transaction(cluster: &Kafka, count: usize) {
         ..BatchOptions::plain(Codec::None)
     };
     let batch = encode_batch(&records[..count], 0, &options).unwrap();
-    cluster.change(|state| state.partition(TOPIC, 0).unwrap().log.append(&batch));
+    cluster.change(|state| state.partition(topic, 0).unwrap().log.append(&batch));
 }
 
-fn end_transaction(cluster: &Kafka, commits: bool) {
+pub(super) fn end_transaction(cluster: &Kafka, topic: &str, commits: bool) {
     cluster.change(|state| {
         let now_ms = state.now_ms();
-        let log = &mut state.partition(TOPIC, 0).unwrap().log;
+        let log = &mut state.partition(topic, 0).unwrap().log;
         log.end_transaction(PRODUCER, ProducerEpoch(0), commits, now_ms)
             .unwrap();
     });
@@ -38,10 +40,10 @@ fn end_transaction(cluster: &Kafka, commits: bool) {
 fn the_loss_includes_a_transaction_whose_commit_marker_the_standby_has_lost() {
     play(async |stage| {
         start_pair(stage).await;
-        write_in_transaction(&stage.east, 20);
+        write_in_transaction(&stage.east, TOPIC, 20);
         produce(&stage.east, TOPIC, 1);
         let marker_offset = log_of(&stage.east, TOPIC).end();
-        end_transaction(&stage.east, true);
+        end_transaction(&stage.east, TOPIC, true);
         produce(&stage.east, TOPIC, 3);
         stage.settle().await;
         stage.operate(WEST, "switch --to west --yes").await;
@@ -52,7 +54,7 @@ fn the_loss_includes_a_transaction_whose_commit_marker_the_standby_has_lost() {
         stage
             .east
             .change(|state| state.partition(TOPIC, 0).unwrap().lose_tail(marker_offset));
-        end_transaction(&stage.east, false);
+        end_transaction(&stage.east, TOPIC, false);
         let records = |cluster| log_of(cluster, TOPIC).committed().len();
         assert_eq!(records(&stage.west) - records(&stage.east), 23);
 
@@ -82,4 +84,40 @@ async fn loss_of_failover_to_east(stage: &Stage) -> Value {
     let mut mirrors = status["mirrors"].as_array().unwrap().iter();
     let into_east = mirrors.find(|mirror| mirror["mirror"] == "west-to-east");
     into_east.unwrap()["loss"].clone()
+}
+
+#[test]
+fn a_failover_has_no_time_bound_for_a_partition_or_topic_that_was_never_mirrored() {
+    const CREATE_TOPICS: i16 = 19;
+    const CREATE_PARTITIONS: i16 = 37;
+
+    for (failing_api, topic, partition) in [
+        (CREATE_PARTITIONS, TOPIC, 2),
+        (CREATE_TOPICS, "audit-log", 0),
+    ] {
+        play(async |stage| {
+            start_mirror(stage, "").await;
+            stage.edit_configuration(INTO_WEST, r#""invoices""#, r#""invoices", "audit.*""#);
+            stage.start(INTO_WEST).await;
+
+            stage.west.state().faults.failing_api = Some(failing_api);
+            stage.east.change(|state| {
+                if partition == 0 {
+                    state.create_topic(topic, 1, Configs::new());
+                } else {
+                    state.add_partitions_up_to(topic, 3);
+                }
+            });
+            produce_to(&stage.east, topic, partition, 5);
+            stage.settle().await;
+            stage.east.kill().await;
+
+            let dry_run = "stop --all --dry-run --max-lag 10h";
+            let printed = stage.run(INTO_WEST, dry_run).await;
+            let warning = format!("{topic}-{partition} has not started");
+            let text = printed.stdout + &printed.stderr;
+            assert!(text.contains("seconds: unknown"), "{text}");
+            assert!(text.contains(&warning), "{text}");
+        });
+    }
 }

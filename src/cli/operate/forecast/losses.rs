@@ -100,6 +100,8 @@ impl Forecast {
 
         let mut uncounted = verdict.topics.clone();
         uncounted.extend(self.unmirrored.iter().cloned());
+        let incomplete = verdict.incomplete.iter();
+        uncounted.extend(incomplete.filter(|name| selection.contains(name)).cloned());
         for row in &rows {
             uncounted.remove(&*row.topic.topic_name);
         }
