@@ -101,6 +101,9 @@ pub struct EqualLogs {
     /// True if the destination has no record that a consumer may have read. It is empty, or has
     /// only the placeholder records that advance a new log to the source's log start offset.
     pub has_no_visible_record: bool,
+    /// True if the destination is known to have no committed record below the source's log start
+    /// offset, although its log starts earlier.
+    pub has_no_older_record: bool,
     /// Transactions whose records were replaced with control records at the destination, and whose
     /// end it does not have yet.
     pub left_out: Vec<Hidden>,
@@ -339,6 +342,7 @@ impl Request {
             destination_log_end_offset: end,
             source_ends_at: None,
             has_no_visible_record: start >= end,
+            has_no_older_record: false,
             left_out: Vec::new(),
         };
 
@@ -397,6 +401,12 @@ impl Request {
 
         if !is_proved {
             fail_on(self.judge_uncompared(&ends).await?)?;
+        }
+
+        // A log also passes that check if it has only aborted records below the source's log start.
+        if !is_proved && start < end.min(ends.source_log_start_offset) {
+            let logs = Uncompared::read(&self.sides, self.common).await?;
+            equal_logs.has_no_older_record = !logs.has_older_record().await?;
         }
         Ok(equal_logs)
     }

@@ -120,6 +120,27 @@ impl<'a> Uncompared<'a> {
         self.first_own_record(offset, 0).await
     }
 
+    /// True if the destination has, or may have, a committed record below the source's log start
+    /// offset. An open transaction hides the records after it.
+    pub(super) async fn has_older_record(&self) -> Result<bool, Unread> {
+        let older_end = self.source.log_start.min(self.destination.high_watermark);
+        if self.destination.last_stable < older_end {
+            return Ok(true);
+        }
+
+        let reader = self
+            .sides
+            .destination
+            .read(self.range_from(0), ReadCommitted);
+        let mut reader = reader.sparing();
+        while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
+            if !batch.records.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the destination's offsets from `offset` up to the source's log start, but not beyond
     /// the destination's last stable offset.
     fn range_from(&self, offset: i64) -> Range<i64> {

@@ -196,6 +196,11 @@ impl Partition {
             self.ignored_source_start = Some(aligned.source_log_start_offset);
         }
 
+        // Aborted records and markers are not worth keeping either.
+        if aligned.has_no_older_record {
+            return;
+        }
+
         let source_model = cx.upstream.model();
         let noted =
             source_model.and_then(|model| model.active_from(&self.name, self.source_topic_id));

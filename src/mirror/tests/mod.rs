@@ -278,6 +278,7 @@ impl Harness {
             source_log_end_offset: end,
             destination_log_start_offset: 0,
             has_no_visible_record: false,
+            has_no_older_record: false,
             left_out: Vec::new(),
         };
         self.handle(Response::Aligned {

@@ -6,8 +6,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::cut_off_process::{leave_topic_undecided, start_pair_with_spare_host};
+use super::lost_data::{end_transaction, write_in_transaction};
 use super::play;
-use super::stage::{expire, log_of};
+use super::stage::{expire, log_of, produce};
 use super::table::{EAST, WEST, start_pair};
 use crate::kafka::State;
 
@@ -59,5 +60,22 @@ fn a_topic_that_was_started_by_hand_follows_the_log_start_offset_after_a_restart
         stage.start(EAST).await;
         stage.settle().await;
         assert_eq!(log_of(&stage.east, "audit").start(), 24);
+    });
+}
+
+#[test]
+fn a_topic_that_was_started_by_hand_does_not_keep_a_beginning_of_aborted_records() {
+    play(async |stage| {
+        start_pair_with_spare_host(stage).await;
+        leave_topic_undecided(stage).await;
+        write_in_transaction(&stage.east, "audit", 2);
+        end_transaction(&stage.east, "audit", false);
+        expire(&stage.east, "audit", 30);
+        produce(&stage.west, "audit", 30);
+        expire(&stage.west, "audit", 50);
+
+        let start = "start --mirror west-to-east --topics audit --yes";
+        stage.operate(EAST, start).await;
+        assert_eq!(log_of(&stage.east, "audit").start(), 50);
     });
 }
