@@ -61,14 +61,24 @@ impl Subject<'_> {
         worst
     }
 
-    /// The partitions that differ between source and destination, or that could not be compared.
-    pub async fn unequal_partitions(&self, partitions: Vec<i32>) -> Vec<i32> {
+    /// The partitions that differ between source and destination.
+    pub async fn unequal_partitions(&self, partitions: Vec<i32>) -> Result<Vec<i32>, Unknown> {
         let comparisons = stream::iter(partitions).map(|index| async move {
-            let verdict = self.compare_partition(index).await;
-            (verdict != TopicComparison::Same).then_some(index)
+            let is_equal = self.is_equal(index).await?;
+            Ok::<_, Unknown>((!is_equal).then_some(index))
         });
-        let unequal: Vec<_> = comparisons.buffered(PARTITIONS_AT_ONCE).collect().await;
-        unequal.into_iter().flatten().collect()
+        let unequal = comparisons.buffered(PARTITIONS_AT_ONCE);
+        let unequal: Vec<_> = unequal.try_collect().await?;
+        Ok(unequal.into_iter().flatten().collect())
+    }
+
+    /// A failed read is not a difference: the repair must try again, and not ask an operator to
+    /// approve the removal of records that the source had too.
+    async fn is_equal(&self, index: i32) -> Result<bool, Unknown> {
+        match Box::pin(self.compare_partition(index)).await {
+            TopicComparison::Unknown(message) => Err(Unknown::Comparison(message)),
+            comparison => Ok(comparison == TopicComparison::Same),
+        }
     }
 
     async fn compare_partition(&self, index: i32) -> TopicComparison {
@@ -172,7 +182,7 @@ impl Subject<'_> {
             // keys.
             if let Some(ends) = mirrored_ends.get(&index)
                 && offset < ends.high_watermark
-                && Box::pin(self.compare_partition(index)).await == TopicComparison::Same
+                && self.is_equal(index).await?
             {
                 return Ok((index, ends.high_watermark));
             }

@@ -33,6 +33,8 @@ pub(crate) struct Faults {
     pub(crate) lost_responses: f64,
     /// The connection is closed at each request with this API key.
     pub(crate) failing_api: Option<i16>,
+    /// This many requests with that key still succeed first.
+    pub(crate) spared_requests: usize,
     /// The response takes seconds.
     pub(crate) late_responses: usize,
     /// Each fetch takes this much longer, as over a slow link.
@@ -214,7 +216,10 @@ impl Kafka {
             let mut frame = Reader::new(frame);
             let header = RequestHeader::decode(&mut frame).unwrap();
             if faults.failing_api == Some(header.api_key) {
-                return;
+                let Some(spared) = faults.spared_requests.checked_sub(1) else {
+                    return;
+                };
+                self.state().faults.spared_requests = spared;
             }
 
             let is_unconfirmed = header.api_key == WriteTxnMarkersRequest::API_KEY

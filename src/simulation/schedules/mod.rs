@@ -223,6 +223,7 @@ impl World {
         let mut percent = |most| self.rng.random_range(0..=most);
         Faults {
             failing_api: None,
+            spared_requests: 0,
             fetch_time: Duration::ZERO,
             lost_requests,
             lost_responses,

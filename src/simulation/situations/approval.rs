@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::future::join;
 use tokio::time::sleep;
 
 use super::play;
@@ -60,37 +61,68 @@ fn a_failover_approves_removing_only_records_written_before_it_despite_clock_ske
     }
 }
 
-#[test]
-fn compaction_of_a_healthy_partition_during_a_repair_needs_no_approval() {
+/// Brings east back after a failover, and keeps overwriting one key in partition 1 on west. So
+/// whenever the repair suspends the mirroring of that partition, west compacts away the last record
+/// that was mirrored. `meanwhile` runs while east's process starts.
+async fn repair_beside_compaction(stage: &mut Stage, meanwhile: impl Future<Output = ()>) {
     const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 
-    play(async |stage| {
-        stage.east.change(|state| {
-            let configs = &mut state.topics.get_mut("orders").unwrap().configs;
-            configs.insert("cleanup.policy".into(), "compact".into());
-        });
-        start_pair(stage).await;
-        lose_east_and_fail_over(stage).await;
+    stage.east.change(|state| {
+        let configs = &mut state.topics.get_mut("orders").unwrap().configs;
+        configs.insert("cleanup.policy".into(), "compact".into());
+    });
+    start_pair(stage).await;
+    lose_east_and_fail_over(stage).await;
 
-        // Keep overwriting one key in partition 1. So whenever the repair suspends the mirroring of
-        // that partition, west compacts away the last record that was mirrored.
-        let west = stage.west.clone();
-        let updating = async {
-            loop {
-                produce_to(&west, "orders", 1, 1);
-                west.change(|state| state.partition("orders", 1).unwrap().log.compact(i64::MAX));
-                sleep(UPDATE_INTERVAL).await;
-            }
-        };
-        stage.east.start();
-        tokio::select! {
-            never = updating => never,
-            () = stage.start(EAST) => {}
+    let west = stage.west.clone();
+    let updating = async {
+        loop {
+            produce_to(&west, "orders", 1, 1);
+            west.change(|state| state.partition("orders", 1).unwrap().log.compact(i64::MAX));
+            sleep(UPDATE_INTERVAL).await;
         }
+    };
+    stage.east.start();
+    tokio::select! {
+        never = updating => never,
+        _ = join(stage.start(EAST), meanwhile) => {}
+    }
+}
+
+#[test]
+fn compaction_of_a_healthy_partition_during_a_repair_needs_no_approval() {
+    play(async |stage| {
+        repair_beside_compaction(stage, async {}).await;
 
         assert_eq!(log_of(&stage.east, "orders").end(), 105);
         stage.expect(EAST, "status", 4, "saved 20 records").await;
     });
+}
+
+#[test]
+fn a_failed_comparison_of_a_compacted_partition_does_not_make_a_repair_wait_for_approval() {
+    const DESCRIBE_CONFIGS: i16 = 32;
+    const OUTAGE: Duration = Duration::from_secs(5);
+
+    // The outage begins at each request of the repair in turn.
+    for spared_requests in 0..16 {
+        play(async |stage| {
+            let west = stage.west.clone();
+            let failing = async {
+                west.state().faults.failing_api = Some(DESCRIBE_CONFIGS);
+                west.state().faults.spared_requests = spared_requests;
+                sleep(OUTAGE).await;
+                west.state().faults.failing_api = None;
+            };
+            repair_beside_compaction(stage, failing).await;
+
+            assert_eq!(
+                log_of(&stage.east, "orders").end(),
+                105,
+                "{spared_requests}"
+            );
+        });
+    }
 }
 
 #[test]

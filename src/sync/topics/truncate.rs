@@ -226,7 +226,7 @@ pub(super) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
             // to exist only on the destination. So try again without the partitions in which
             // mirroring can continue. They keep all of their records, as they would if the whole
             // repair were rejected.
-            partitions = Box::pin(subject.unequal_partitions(partitions)).await;
+            partitions = Box::pin(subject.unequal_partitions(partitions)).await?;
             if partitions.len() < surpluses.len() {
                 continue;
             }
