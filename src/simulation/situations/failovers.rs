@@ -95,6 +95,33 @@ fn the_final_offset_sync_is_not_held_back_by_a_topic_that_starts_during_the_fail
 }
 
 #[test]
+fn the_final_offset_sync_waits_longer_than_max_wait_for_the_last_records_of_another_topic() {
+    play(async |stage| {
+        start_mirror(stage, "groups.max_wait = '5s'").await;
+
+        // Mirroring the last records of orders takes about 20 s.
+        stage.east.state().short_fetches = 100;
+        stage.east.state().faults.fetch_time = Duration::from_millis(200);
+        sleep(Duration::from_secs(1)).await;
+        (0..100).for_each(|_| produce(&stage.east, "orders", 1));
+
+        let invoices = TopicPartition::new("invoices", 0);
+        let last_commit = Commit {
+            offset: 10,
+            ..Commit::default()
+        };
+        stage.east.change(|state| {
+            let offsets = &mut state.group("billing").offsets;
+            offsets.insert(invoices.clone(), last_commit);
+        });
+        stage.operate(INTO_WEST, "failover --all --yes").await;
+
+        let synced = stage.west.state().group("billing").offsets.clone();
+        assert_eq!(synced.get(&invoices).map(|commit| commit.offset), Some(10));
+    });
+}
+
+#[test]
 fn a_failover_resets_missing_offsets_in_a_topic_that_was_never_synced_for_the_group() {
     for topics in ["--all", "--topics orders"] {
         play(async |stage| {

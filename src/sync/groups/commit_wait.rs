@@ -399,11 +399,12 @@ impl CommitWait {
 
     /// Returns true if the final round for stopped topics is worth repeating, because offsets are
     /// waiting for a partition that is still mirroring its last records. All final rounds of one
-    /// switch or failover share one timeout.
+    /// switch or failover share one timeout. That is not `max_wait`: an operator lowers it to get
+    /// fresher offsets, and a final round that gives up leaves older ones.
     pub(super) fn awaits_stopping_partition(&mut self) -> bool {
         let waited = self.stop.waited();
         let is_stopping = |name| matches!(self.states.get(name), Some(CopyState::Stopping { .. }));
 
-        waited < self.limit.min(RECORDS) && self.marks.holders().any(|(name, _)| is_stopping(name))
+        waited < RECORDS && self.marks.holders().any(|(name, _)| is_stopping(name))
     }
 }
