@@ -9,7 +9,8 @@ use super::cut_off_process::{leave_topic_undecided, start_pair_with_spare_host};
 use super::lost_data::{end_transaction, write_in_transaction};
 use super::play;
 use super::stage::{expire, log_of, produce};
-use super::table::{EAST, WEST, start_pair};
+use super::table::{EAST, INTO_EAST, INTO_WEST, WEST, configuration, start_pair};
+use super::unmirrored::create;
 use crate::kafka::State;
 
 #[test]
@@ -77,5 +78,39 @@ fn a_topic_that_was_started_by_hand_does_not_keep_a_beginning_of_aborted_records
         let start = "start --mirror west-to-east --topics audit --yes";
         stage.operate(EAST, start).await;
         assert_eq!(log_of(&stage.east, "audit").start(), 50);
+    });
+}
+
+#[test]
+fn the_copy_of_a_topic_that_was_created_after_a_failover_follows_its_log_start_offset() {
+    play(async |stage| {
+        let forward = configuration(&stage.east, &stage.west)
+            .replace(r#""invoices"]"#, r#""invoices", "tickets"]"#);
+        stage.configure(INTO_WEST, &forward);
+        stage.start(INTO_WEST).await;
+        stage.operate(INTO_WEST, "failover --all --yes").await;
+        stage.kill(INTO_WEST).await;
+
+        create(&stage.west, "tickets", 1, 30);
+        let reverse = configuration(&stage.west, &stage.east)
+            .replace(r#"["orders", "invoices"]"#, r#"["tickets"]"#);
+        stage.configure(
+            INTO_EAST,
+            &format!("listener.bind = '127.0.0.1:9496'\n{reverse}"),
+        );
+        stage.start(INTO_EAST).await;
+        stage.kill(INTO_EAST).await;
+        assert_eq!(log_of(&stage.east, "tickets").end(), 30);
+
+        // The stopped mirror finds the topic on both clusters only after this deletion. It cannot
+        // see how the topic has reached `east`, as in a ring of three clusters.
+        expire(&stage.west, "tickets", 24);
+        let acls = stage.east.state().acls.clone();
+        stage.east.state().hide("__mirror_state");
+        stage.start(INTO_WEST).await;
+        stage.east.state().acls = acls;
+
+        stage.start(INTO_EAST).await;
+        assert_eq!(log_of(&stage.east, "tickets").start(), 24);
     });
 }

@@ -113,8 +113,15 @@ fn activated_topics(context: &Context, topics: &TopicTable) -> Vec<Arc<str>> {
         .noted_topics(NoteKind::ActiveFrom, &context.mirror);
     let stopped = context.pick(|record| (record.desired == DesiredState::Stopped).then_some(()));
 
+    // Without a pair, a topic is also stopped if the mirror finds it only after its failover. This
+    // cluster was never its standby, so its clients or its own retention have deleted whatever is
+    // missing, and no copy must keep that.
+    let may_have_been_standby =
+        |name: &Arc<str>| context.pairing.is_some() || context.partition(name, 0).is_some();
     let is_due = |name: &Arc<str>| {
-        !noted.contains(name) && topics.get(name).is_some_and(|topic| topic.is_ready())
+        !noted.contains(name)
+            && may_have_been_standby(name)
+            && topics.get(name).is_some_and(|topic| topic.is_ready())
     };
     stopped.into_keys().filter(is_due).collect()
 }
