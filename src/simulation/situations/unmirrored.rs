@@ -707,3 +707,28 @@ fn a_new_topic_keeps_its_cluster_active_when_the_last_mirrored_topic_there_is_de
             .await;
     });
 }
+
+#[test]
+fn a_topic_that_both_clusters_delete_is_forgotten_while_a_step_of_another_topic_fails() {
+    play(async |stage| {
+        // With one partition in the state topic, the state records are removed soonest.
+        configure_pair(stage, "");
+        stage.edit_configuration(WEST, "state.partitions = 2", "state.partitions = 1");
+        stage.start_together(&[WEST, EAST]).await;
+        stage
+            .operate(WEST, "switch --to west --topics orders --yes")
+            .await;
+        delete(&stage.east, "orders");
+        delete(&stage.west, "orders");
+
+        // The configs of invoices cannot be restored, which is retried after a few seconds.
+        stage.west.state().fails_config_changes = true;
+        let failover = "stop --mirror east-to-west --topics invoices --yes";
+        stage.operate(WEST, failover).await;
+
+        let describe = "describe --mirror east-to-west";
+        let described = stage.run(WEST, describe).await.stdout;
+        assert!(described.contains("invoices"), "{described}");
+        assert!(!described.contains("orders"), "{described}");
+    });
+}

@@ -323,6 +323,7 @@ impl TopicReconciler {
         loop {
             let round = self.schedule.next_round();
             let check = self.schedule.next_check();
+            let is_postponed = check.is_some_and(|at| at > Instant::now() + LONGEST_CHECK_PAUSE);
             let publish_at = self.publish_at();
             tokio::select! {
                 topic = hold_wanted.recv(), if takes_holds => match topic {
@@ -337,8 +338,12 @@ impl TopicReconciler {
                 () = sleep_until(round.unwrap_or_else(Instant::now)), if round.is_some() => {
                     self.start_round();
                 }
-                Ok(()) = records.changed(), if check.is_none() => {
-                    self.schedule.check_after(check_pause);
+                Ok(()) = records.changed(), if check.is_none() || is_postponed => {
+                    if is_postponed {
+                        self.notice_removals();
+                    } else {
+                        self.schedule.check_after(check_pause);
+                    }
                 }
                 () = sleep_until(check.unwrap_or_else(Instant::now)), if check.is_some() => {
                     let begun = Instant::now();
@@ -555,6 +560,7 @@ impl TopicReconciler {
         // Restores and repairs are queued by a check of the state topic, not by a round. So
         // retrying one needs another check.
         if let StepResult::Restored(Err(error)) | StepResult::Recreated(Err(error)) = &result {
+            self.notice_removals();
             self.schedule.check_after(RETRIES.cap);
             if !matches!(error, StepError::Refused(_)) {
                 self.schedule.retry();
@@ -905,10 +911,8 @@ impl TopicReconciler {
             return;
         }
 
-        if self.topics.remove_ended(context) {
-            self.schedule.retry();
+        if self.remove_ended() {
             self.schedule.check_after(CHECK_PAUSE);
-            self.publish();
         }
         if self.topics.is_seeded() && self.set_aside_unmirrored() {
             self.schedule.round_within(Duration::ZERO);
@@ -957,6 +961,26 @@ impl TopicReconciler {
             let stopping = context.states.model().becoming_writable(&context.mirror);
             self.steps.expect_stopped(stopping.len());
         }
+    }
+
+    /// Acts on the marks of a deleted mirror and of ended topics while the next check is postponed.
+    /// A mark can be gone by then, and this process would write the removed state records again.
+    fn notice_removals(&mut self) {
+        let context = &self.context;
+        if !self.deletion.look(context.states.model(), &context.mirror) {
+            self.remove_ended();
+        }
+    }
+
+    /// Stops working on the topics whose state records are being removed. Returns true if there are
+    /// any.
+    fn remove_ended(&mut self) -> bool {
+        let has_ended = self.topics.remove_ended(&self.context);
+        if has_ended {
+            self.schedule.retry();
+            self.publish();
+        }
+        has_ended
     }
 
     /// Lists both clusters more often while a stop or a switch waits for the destination to get
