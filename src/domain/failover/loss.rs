@@ -76,6 +76,14 @@ impl Loss {
         Self::new(Count::UNKNOWN, None, reason)
     }
 
+    /// The same records, from an unknown time.
+    pub fn without_time(self) -> Self {
+        match self.records.most {
+            Some(0) => self,
+            _ => Self { time: None, ..self },
+        }
+    }
+
     /// Extends this loss for a source whose topics cannot be listed. It may have gained topics and
     /// partitions since the last metadata refresh, so the number of records has no upper bound, and
     /// they can be one `refresh_interval` older.

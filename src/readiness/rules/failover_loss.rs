@@ -14,6 +14,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::ClusterFacts;
+use truemirror_inventory::logs::lacks_partition;
 use truemirror_kafka::cluster::PartitionMetadata;
 
 use super::topic_findings::selected_only_there;
@@ -84,7 +85,13 @@ fn measured_loss(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Loss {
     })
 }
 
+/// The time since the copy was last complete. `None` if that copy has been deleted, which its owner
+/// notices only later.
 fn age_of(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> Option<Duration> {
+    let destination = facts.destination.metadata();
+    if destination.is_some_and(|listing| lacks_partition(listing, partition)) {
+        return None;
+    }
     facts.measured.observations.get(partition)?.age
 }
 

@@ -121,3 +121,21 @@ fn a_failover_has_no_time_bound_for_a_partition_or_topic_that_was_never_mirrored
         });
     }
 }
+
+#[test]
+fn a_failover_has_no_time_bound_right_after_the_copy_of_a_topic_was_deleted() {
+    play(async |stage| {
+        start_mirror(stage, "").await;
+        stage.west.change(|state| state.delete_topic(TOPIC));
+
+        let failover = "failover --all --dry-run --max-lag 1h";
+        stage
+            .expect(INTO_WEST, failover, 3, "seconds: unknown")
+            .await;
+
+        let status = stage.run(INTO_WEST, "status --json").await;
+        let status: Value = serde_json::from_str(&status.stdout).unwrap();
+        let loss = &status["mirrors"][0]["loss"];
+        assert_eq!(loss.get("most_seconds"), Some(&Value::Null), "{loss}");
+    });
+}

@@ -95,6 +95,9 @@ impl Forecast {
                 // start offsets are compared by the readiness check, which could not check this
                 // topic. So the count may be too low.
                 row.loss = Loss::unknown(Unknown::NoLeader);
+            } else if verdict.incomplete.contains(name) {
+                // The time may be that of a copy which has just been deleted.
+                row.loss = row.loss.without_time();
             }
         }
 
