@@ -7,7 +7,9 @@ use truemirror_wire::encode::{BatchOptions, encode_batch};
 
 use super::play;
 use super::stage::{Stage, log_of, produce, produce_to};
-use super::table::{EAST, INTO_WEST, WEST, lose_east_and_fail_over, start_mirror, start_pair};
+use super::table::{
+    EAST, INTO_WEST, WEST, configure_pair, lose_east_and_fail_over, start_mirror, start_pair,
+};
 use crate::kafka::{Configs, Kafka};
 
 const TOPIC: &str = "orders";
@@ -138,4 +140,39 @@ fn a_failover_has_no_time_bound_right_after_the_copy_of_a_topic_was_deleted() {
         let loss = &status["mirrors"][0]["loss"];
         assert_eq!(loss.get("most_seconds"), Some(&Value::Null), "{loss}");
     });
+}
+
+#[test]
+fn an_empty_topic_is_not_mirrored_into_a_cluster_that_has_lost_the_record_of_its_failover() {
+    for is_written_on_east in [false, true] {
+        play(async |stage| {
+            stage
+                .east
+                .change(|state| state.create_topic("tickets", 1, Configs::new()));
+            configure_pair(stage, "policy.on_divergence = 'recreate'\n");
+            stage.edit_configuration(WEST, r#""invoices""#, r#""invoices", "tickets""#);
+            stage.start_together(&[WEST, EAST]).await;
+
+            stage.east.kill().await;
+            stage.kill(EAST).await;
+            if is_written_on_east {
+                produce(&stage.east, "tickets", 1);
+            }
+            stage.operate(WEST, "failover --to west --yes").await;
+            stage.kill(WEST).await;
+            stage.west.state().delete_topic("__mirror_state");
+            stage.east.start();
+            stage.start_together(&[WEST, EAST]).await;
+
+            // The clients that have moved to west keep what they write there.
+            produce(&stage.west, "tickets", 3);
+            let written = log_of(&stage.west, "tickets").committed();
+            assert_eq!(written.len(), 3);
+            stage.settle().await;
+
+            let start = "start --mirror west-to-east --all --yes";
+            stage.operate(EAST, start).await;
+            assert_eq!(log_of(&stage.east, "tickets").committed(), written);
+        });
+    }
 }

@@ -184,10 +184,7 @@ fn unnoted_state_topic(context: &Context, pairing: &Pairing, plan: &Plan) -> Opt
     let model = context.states.model();
 
     let is_noted = model.note(&key) == Some(Note::OtherStateTopic(listed));
-    let is_evidence = plan
-        .topics
-        .values()
-        .any(|topic| topic.lost_records_at.is_some());
+    let is_evidence = plan.has_lost_records;
     // Write no note for a mirror without a state record, because nothing would ever remove it.
     let has_record = model.mirror(&context.mirror).is_some();
     let has_pair_run = !matches!(plan.link, Link::Unreadable | Link::NeverRan);

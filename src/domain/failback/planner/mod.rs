@@ -42,7 +42,7 @@ use std::sync::Arc;
 pub use self::outcome::{Act, NoStandby, Plan, TopicPlan, Update, WaitCause};
 use super::direction::{MirrorPhase, Position, Positions};
 use super::snapshot::Site;
-use super::snapshot::{Direction, HeldConfigs, Link, Log, Snapshot, TopicFacts};
+use super::snapshot::{Direction, HeldConfigs, Link, Log, Snapshot, StateTopic, TopicFacts};
 use crate::side::{BySide, Side};
 use crate::state_topic::commands::{Commands, Promotion, PromotionCause, Scope};
 use crate::state_topic::values::TopicValue;
@@ -108,6 +108,16 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
     let recreated = all_topics.iter().filter(|topic| topic.awaits_replacement());
     let with_applications: Vec<&Topic<'_>> = topics.iter().copied().chain(recreated).collect();
 
+    // A site can lose its state topic before the other site has seen its failover. The only trace
+    // of that command is then a topic that has records on both clusters, but no direction.
+    let has_undecided_topic = topics.iter().any(|topic| topic.may_be_undecided());
+    let has_lost_records = |side: Side| {
+        (has_undecided_topic && snapshot.state_topics[side] == StateTopic::Replaced)
+            || topics
+                .iter()
+                .any(|topic| topic.lost_records_at == Some(side))
+    };
+
     let pair = Pair {
         snapshot,
         new_topics,
@@ -118,9 +128,7 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
         is_destination_active: topics
             .iter()
             .any(|topic| topic.may_be_used_at_destination()),
-        may_have_lost_command: topics
-            .iter()
-            .any(|topic| topic.lost_records_at == Some(Side::Destination)),
+        may_have_lost_command: has_lost_records(Side::Destination),
         has_unrecorded_command: topics
             .iter()
             .any(|topic| topic.direction_from_unrecorded_command() == Direction::Source),
@@ -133,6 +141,7 @@ pub fn plan(snapshot: &Snapshot) -> Plan {
         unmirrored: BTreeMap::new(),
         unmirrored_in_use: BTreeMap::new(),
         standby: pair.standby(),
+        has_lost_records: Side::BOTH.into_iter().any(has_lost_records),
         updates: Vec::from_iter(pair.update(&topics)),
     };
     for (name, topic) in snapshot.topics.keys().zip(&all_topics) {
@@ -426,6 +435,14 @@ impl<'s> Topic<'s> {
         command.is_some_and(|command| command.cause == PromotionCause::Failover)
     }
 
+    /// True if the topic has no direction, and may have records on both clusters.
+    fn may_be_undecided(&self) -> bool {
+        let logs = [self.facts.source.log, self.facts.destination.log];
+        self.recorded == Direction::Open
+            && self.facts.is_selected
+            && logs.into_iter().all(may_be_written)
+    }
+
     /// True if the topic has no direction yet, exists only on the `active` cluster, and may have
     /// records there.
     fn is_new_on(&self, active: Direction) -> bool {
@@ -433,11 +450,8 @@ impl<'s> Topic<'s> {
             source: self.facts.source.log,
             destination: self.facts.destination.log,
         };
-        let is_used_only_on = |side: Side| {
-            let may_be_written =
-                logs[side].id().is_some() && logs[side].is_written() != Some(false);
-            may_be_written && logs[side.other()] == Log::Absent
-        };
+        let is_used_only_on =
+            |side: Side| may_be_written(logs[side]) && logs[side.other()] == Log::Absent;
 
         self.recorded == Direction::Open
             && self.facts.is_selected
@@ -778,6 +792,12 @@ impl<'s> Topic<'s> {
             Direction::Destination if is_written.source => Act::Wait(WaitCause::NoActiveCluster),
             Direction::Destination => Act::Wait(WaitCause::ActiveHere),
 
+            // The lost command may have moved the clients to this empty topic.
+            Direction::Open
+                if is_written.source && !is_only_at_source && pair.may_have_lost_command =>
+            {
+                Act::Wait(WaitCause::NoActiveCluster)
+            }
             Direction::Open if is_written.source || is_only_at_source => Act::Claim,
             Direction::Open if pair.snapshot.is_switching_all && !is_written.destination => {
                 Act::Claim
@@ -825,6 +845,11 @@ impl<'s> Topic<'s> {
             new,
         })
     }
+}
+
+/// True if the topic exists, and is not known to be empty.
+fn may_be_written(log: Log) -> bool {
+    log.id().is_some() && log.is_written() != Some(false)
 }
 
 /// Returns the site that has lost its state records of a topic, although its cluster still has that

@@ -152,6 +152,8 @@ pub struct Plan {
     pub(super) unmirrored_in_use: BTreeMap<Arc<str>, Side>,
     /// The proof that applications use no topic on the destination.
     pub standby: Option<Standby>,
+    /// A site has lost state records that a topic's direction depends on.
+    pub has_lost_records: bool,
     /// The other site's commands that this site must store. Otherwise a restart during an outage
     /// would forget them, and the next failover would cause a conflict.
     pub updates: Vec<Update>,

@@ -12,12 +12,14 @@ use tokio::time::Instant;
 use tokio::time::sleep;
 use tracing::info;
 use truemirror_domain::topics::read_only::rule;
+use truemirror_domain::types::TopicPartition;
 
 use super::Operator;
 use super::POLL_PAUSE;
 use crate::chance::below;
 use crate::chance::chance;
 use crate::journey::statements::{self, Remedy};
+use crate::kafka::Commit;
 
 /// The extra setting of both mirrors: deny writes on the standby.
 pub(super) const KEYS: &str = "policy.fence_standby = true";
@@ -331,6 +333,27 @@ impl Operator<'_> {
                 .contains_key(topic)
                 .then(|| state.add_partitions_up_to(topic, count))
         });
+    }
+
+    /// Runs the first `kafka-consumer-groups.sh` command in `findings` that rewinds a group on the
+    /// standby.
+    pub(super) fn run_printed_rewind(&self, findings: &str) {
+        let Some((_, command)) = findings.split_once("and rewind it on ") else {
+            return;
+        };
+        let argument = |flag| word_after(command, flag).unwrap();
+        let side = usize::from(argument("--bootstrap-server ").starts_with('b'));
+        let group = argument("--group ");
+        let (topic, index) = argument("--topic ").split_once(':').unwrap();
+        let partition = TopicPartition::new(topic, index.parse().unwrap());
+        let commit = Commit {
+            offset: argument("--to-offset ").parse().unwrap(),
+            ..Commit::default()
+        };
+
+        info!(side, group, %partition, commit.offset, "the operator rewinds a group");
+        let mut state = self.world.clusters[side].state();
+        state.group(group).offsets.insert(partition, commit);
     }
 
     fn accept_cluster(&self, id: &str) {

@@ -85,6 +85,7 @@ impl Life<'_> {
         self.world.mirrors[1 - side].borrow_mut().kill_all();
         self.world
             .delete_topic(&self.world.clusters[side], "__mirror_state");
+        self.has_lost_state_topic.set(true);
 
         let state = self.world.clusters[side].state();
         let fences = state.acls.iter().filter(|rule| is_fence(rule));

@@ -77,6 +77,8 @@ struct Life<'w> {
     /// For each cluster, the deny ACLs that truemirror created there and has forgotten because its
     /// state topic was deleted.
     forgotten_fences: RefCell<[Vec<AclRule>; 2]>,
+    /// truemirror can then no longer tell which cluster has the newer offsets of a group.
+    has_lost_state_topic: Cell<bool>,
     /// The cluster on which new topics are created. It is the one where all topics are active. If
     /// they are split between the clusters, it is the target of the last command that moved all
     /// topics.
@@ -115,6 +117,7 @@ pub(in crate::journey) async fn live(world: &World) {
         used: BTreeMap::new(),
         stranded: BTreeSet::new(),
         forgotten_fences: RefCell::default(),
+        has_lost_state_topic: Cell::new(false),
         main: 0,
         steps: 0,
         has_network,
@@ -443,6 +446,9 @@ impl<'w> Life<'w> {
         if let Err(findings) = &outcome {
             if findings.contains("remove any deny ACL, and sync") {
                 self.remove_forgotten_fences();
+            }
+            if self.has_lost_state_topic.get() {
+                self.operator.run_printed_rewind(findings);
             }
             sleep(super::POLL_PAUSE * 3).await;
         }
