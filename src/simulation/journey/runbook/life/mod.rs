@@ -444,7 +444,7 @@ impl<'w> Life<'w> {
         let outcome = self.operator.follow_remedies(&self.attempts, usage).await;
         self.check();
         if let Err(findings) = &outcome {
-            if findings.contains("remove any deny ACL, and sync") {
+            if findings.contains("remove any deny ACL, and ") {
                 self.remove_forgotten_fences();
             }
             if self.has_lost_state_topic.get() {
