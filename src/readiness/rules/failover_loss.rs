@@ -2,7 +2,7 @@
 //! readiness report. It adds up the per-partition counts from `loss`, and marks the result as
 //! unknown wherever a bound cannot be proven.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,18 +10,16 @@ use truemirror_coordinator::TopicSelector;
 use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
-use truemirror_domain::side::BySide;
-use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::ClusterFacts;
 use truemirror_inventory::logs::lacks_partition;
 use truemirror_kafka::cluster::PartitionMetadata;
 
 use super::topic_findings::selected_only_there;
-use super::words::in_words;
+use super::topics::unstarted_partitions;
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
-use crate::verdict::{Finding, Severity};
+use crate::verdict::Finding;
 
 /// Returns the loss from failing over the `moving` topics. It is unknown if one of the `findings`
 /// shows missing records that the measurement does not cover.
@@ -129,64 +127,6 @@ fn loss_with_unreachable_source(facts: &MirrorFacts<'_>, moving: &BTreeSet<Arc<s
         },
     );
     of_copies.with_unlisted(facts.setup.mirror.metadata_refresh_interval)
-}
-
-/// Returns the first partition of each topic that the unreachable source is known to have, and
-/// whose mirroring has never started. The source's last metadata can have partitions that do not
-/// exist on the destination yet, and the destination can have partitions without a state.
-fn unstarted_partitions(
-    facts: &MirrorFacts<'_>,
-    moving: &TopicNames,
-) -> BTreeMap<Arc<str>, TopicPartition> {
-    let last_listed = &facts.source.last_listing.topics;
-    let is_new = |name: &&Arc<str>| {
-        facts.destination.listed_topic(name).is_none()
-            && facts.situation.selector.selects_name(name)
-    };
-
-    let first_unstarted = |name: &Arc<str>| {
-        let copies = facts.destination.listed_partitions(name);
-        let originals = last_listed.get(name).into_iter();
-        let originals = originals.flat_map(|topic| topic.partitions.keys());
-        let uncreated = originals.skip(copies.len());
-        let uncreated = uncreated.map(|index| TopicPartition::of(name, *index));
-
-        // A topic without a state record is not mirrored in this direction, and its loss is unknown
-        // in any case. The destination may well have its records.
-        let is_mirrored = facts.states.topic(facts.mirror, name).is_some();
-        let stateless = copies.into_iter().filter(|copy| {
-            let key = MirrorPartition::new(facts.mirror, name, copy.partition);
-            is_mirrored && facts.states.partition(&key).is_none()
-        });
-        let partition = stateless.chain(uncreated).next()?;
-        Some((Arc::clone(name), partition))
-    };
-    let topics = moving.iter().chain(last_listed.keys().filter(is_new));
-    topics.filter_map(first_unstarted).collect()
-}
-
-/// Names the topics with [`unstarted_partitions`], so that a failover states no time bound for them.
-/// While the source responds, `causes` finds these partitions in its listing.
-pub(crate) fn unstarted_finding(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Option<Finding> {
-    let is_destination_read = facts.destination.metadata().is_some() && facts.states.is_loaded();
-    if !facts.source.listing.is_unknown() || !is_destination_read || moving.is_empty() {
-        return None;
-    }
-
-    let unstarted = unstarted_partitions(facts, moving);
-    let first = unstarted.values().next()?;
-    let topics: Vec<_> = unstarted.keys().cloned().collect();
-    let BySide {
-        source,
-        destination,
-    } = facts.names();
-
-    let text = format!(
-        "mirroring of {} to {destination} is not ready yet: {first} has not started",
-        in_words(&topics)
-    );
-    let remedy = format!("bring {source} back online, or fail over without the unmirrored records");
-    Some(Finding::new(Severity::Wait, Code::NotCopied, text, remedy).about(topics))
 }
 
 /// Sums the loss over the partitions that `cluster` has for these topics. It is unknown for a topic

@@ -15,11 +15,10 @@ use truemirror_kafka::cluster::tools::quoted;
 use super::causes::{Problem, UnreadyCause};
 use super::deletions::{Deletion, judge_deletion};
 use super::deny_acls::with_deny_acls;
-use super::failover_loss::unstarted_finding;
 use super::failures::{failure_finding, preparation_finding, repair_finding};
 use super::processes::await_mirroring;
 use super::recreated::replacement_finding;
-use super::topics::{AffectedTopics, TopicSurvey};
+use super::topics::{AffectedTopics, TopicSurvey, unstarted_partitions};
 use super::undo::{revived_on, unfinished_undo_finding};
 use super::words::{
     TOPICS_IN_COMMAND, for_command, in_command, in_words, rest_notice, topic_command,
@@ -73,6 +72,30 @@ fn excluded_finding(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<Find
          {source}"
     );
     Some(Finding::new(Note, Code::NotMirrored, text, remedy).about(topics))
+}
+
+/// Names the topics with [`unstarted_partitions`], so that a failover states no time bound for them.
+/// While the source responds, `causes` finds these partitions in its listing.
+fn unstarted_finding(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Option<Finding> {
+    let is_destination_read = facts.destination.metadata().is_some() && facts.states.is_loaded();
+    if !facts.source.listing.is_unknown() || !is_destination_read || moving.is_empty() {
+        return None;
+    }
+
+    let unstarted = unstarted_partitions(facts, moving);
+    let first = unstarted.values().next()?;
+    let topics: Vec<_> = unstarted.keys().cloned().collect();
+    let BySide {
+        source,
+        destination,
+    } = facts.names();
+
+    let text = format!(
+        "mirroring of {} to {destination} is not ready yet: {first} has not started",
+        in_words(&topics)
+    );
+    let remedy = format!("bring {source} back online, or fail over without the unmirrored records");
+    Some(Finding::new(Wait, Code::NotCopied, text, remedy).about(topics))
 }
 
 /// Returns a finding for the topics that only the other site's configuration selects, and for which

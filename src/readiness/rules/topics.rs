@@ -14,9 +14,11 @@ use truemirror_domain::standing::{Standing, TopicUsage};
 use truemirror_domain::state_topic::differences::{DifferenceKind, Subject};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::ending::{has_ended, is_kept_copy_gone};
 use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_domain::topics::unmirrored::Survivor;
+use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::Metadata;
 use truemirror_wire::reason_text;
 
@@ -207,6 +209,40 @@ fn new_topics(facts: &MirrorFacts<'_>, source: &Metadata) -> Vec<Arc<str>> {
         .map(|(name, _)| Arc::clone(name))
         .filter(|name| facts.states.topic(facts.mirror, name).is_none())
         .collect()
+}
+
+/// Returns the first partition of each topic that the unreachable source is known to have, and
+/// whose mirroring has never started. The source's last metadata can have partitions that do not
+/// exist on the destination yet, and the destination can have partitions without a state.
+pub(crate) fn unstarted_partitions(
+    facts: &MirrorFacts<'_>,
+    moving: &TopicNames,
+) -> BTreeMap<Arc<str>, TopicPartition> {
+    let last_listed = &facts.source.last_listing.topics;
+    let is_new = |name: &&Arc<str>| {
+        facts.destination.listed_topic(name).is_none()
+            && facts.situation.selector.selects_name(name)
+    };
+
+    let first_unstarted = |name: &Arc<str>| {
+        let copies = facts.destination.listed_partitions(name);
+        let originals = last_listed.get(name).into_iter();
+        let originals = originals.flat_map(|topic| topic.partitions.keys());
+        let uncreated = originals.skip(copies.len());
+        let uncreated = uncreated.map(|index| TopicPartition::of(name, *index));
+
+        // A topic without a state record is not mirrored in this direction, and its loss is unknown
+        // in any case. The destination may well have its records.
+        let is_mirrored = facts.states.topic(facts.mirror, name).is_some();
+        let stateless = copies.into_iter().filter(|copy| {
+            let key = MirrorPartition::new(facts.mirror, name, copy.partition);
+            is_mirrored && facts.states.partition(&key).is_none()
+        });
+        let partition = stateless.chain(uncreated).next()?;
+        Some((Arc::clone(name), partition))
+    };
+    let topics = moving.iter().chain(last_listed.keys().filter(is_new));
+    topics.filter_map(first_unstarted).collect()
 }
 
 /// Removes from `moving` the new topics that the mirror may not start mirroring.
