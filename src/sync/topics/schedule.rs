@@ -94,6 +94,10 @@ impl Timers {
 const BURST_PAUSE: Duration = Duration::from_millis(4);
 const LONGEST_BURST_PAUSE: Duration = Duration::from_secs(5);
 
+/// The shortest pause between two publications, for each thousand published partitions. It does not
+/// depend on a measured time, which is zero in a simulation.
+const PAUSE_PER_THOUSAND: Duration = Duration::from_millis(1);
+
 /// The last publication of the topics.
 #[derive(Debug)]
 pub(super) struct Publication {
@@ -117,7 +121,8 @@ impl Publication {
     pub(super) fn next_at(&self, more_follow: bool) -> Instant {
         let partitions = if more_follow { self.partitions } else { 0 };
         let burst = (BURST_PAUSE * partitions).min(LONGEST_BURST_PAUSE);
-        self.at + burst.max(self.took * 10)
+        let shortest = (PAUSE_PER_THOUSAND * (self.partitions / 1_000)).min(LONGEST_BURST_PAUSE);
+        self.at + burst.max(shortest).max(self.took * 10)
     }
 }
 
@@ -159,12 +164,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_burst_of_topics_delays_the_next_publication() {
+    fn a_burst_of_topics_or_many_partitions_delay_the_next_publication() {
         for (partitions, more_follow, millis) in [
             (0, true, 10),
             (50, true, 200),
             (i32::MAX, true, 5_000),
             (5_000, false, 10),
+            (30_000, false, 30),
         ] {
             let last = Publication::new(Duration::from_millis(1), partitions);
             let pause = last.next_at(more_follow) - last.at;
