@@ -242,6 +242,10 @@ impl Log {
             && !self.is_aborted(header)
     }
 
+    pub(super) fn batch_count(&self) -> usize {
+        self.batches.len()
+    }
+
     /// Counts the records of producers, whether their transactions are committed or not.
     pub(crate) fn count(&self) -> usize {
         let data = self

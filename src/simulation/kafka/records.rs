@@ -367,8 +367,9 @@ impl State {
                 let partitions = topic.partition_indexes.iter().map(|index| {
                     let log = self.led_log(broker, &topic.name, *index, LeaderEpoch::NONE);
                     let ended = log.and_then(|log| {
+                        // Each control record is a batch. The other batches may be large.
                         assert!(
-                            log.end() - log.start() < MOST_FILLED,
+                            i64::try_from(log.batch_count()).unwrap() < MOST_FILLED,
                             "{} gets control records without end",
                             topic.name
                         );
