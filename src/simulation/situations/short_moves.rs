@@ -12,7 +12,7 @@ use truemirror_kafka::network::peer::Peers;
 use truemirror_wire::mirror_rpc::{ALL_TOPICS, BeginSwitchRequest, BeginSwitchResponse};
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
-use super::stage::{Stage, expire, log_of, produce};
+use super::stage::{Host, Stage, expire, log_of, produce};
 use super::table::{EAST, WEST, configure_pair, start_pair};
 use super::{is_full_suite, play};
 use crate::kafka::{Configs, Kafka};
@@ -291,43 +291,90 @@ fn silence_before_a_failover_counts_towards_its_wait_for_the_source() {
     }
 }
 
-/// Switches these topics to west, kills west, and fails over to east.
-fn move_there_and_back(count: usize, name_length: usize, limits: &str) {
-    play(async |stage| {
-        for number in 0..count {
-            let name = format!("t{number:0width$}", width = name_length - 1);
+/// The topics of a move, and the limits in west's configuration.
+struct ManyTopics {
+    count: usize,
+    name_length: usize,
+    limits: &'static str,
+}
+
+impl ManyTopics {
+    const LONG_NAMES: Self = Self {
+        count: 810,
+        name_length: 249,
+        limits: "[limits]\nrequest_max_bytes = '128KiB'\n",
+    };
+
+    fn of_large_cluster() -> Self {
+        Self {
+            count: if is_full_suite() { 30_000 } else { 30 },
+            name_length: 40,
+            limits: "",
+        }
+    }
+
+    /// Creates the topics on east, and starts a pair that mirrors them.
+    async fn mirror(&self, stage: &mut Stage) {
+        for number in 0..self.count {
+            let name = format!("t{number:0width$}", width = self.name_length - 1);
             stage.east.state().create_topic(&name, 1, Configs::new());
         }
         configure_pair(stage, "");
         stage.edit_configuration(WEST, r#"["orders", "invoices"]"#, r#"["t.*"]"#);
-        stage.append_to_configuration(WEST, limits);
+        stage.append_to_configuration(WEST, self.limits);
         stage.start_together(&[WEST, EAST]).await;
+    }
 
-        let switched = format!("{count} topics switched");
+    async fn switch_to_west(&self, stage: &Stage) {
+        let switched = format!("{} topics switched", self.count);
         stage
             .expect(WEST, "switch --to west --yes", 0, &switched)
             .await;
-        stage.settle().await;
-        stage.west.kill().await;
-        stage.kill(WEST).await;
+    }
 
-        let writable = format!("{count} topics writable");
-        stage
-            .expect(
-                EAST,
-                "failover --to east --yes --abandon-source",
-                0,
-                &writable,
-            )
-            .await;
-    });
+    async fn fail_over(&self, stage: &Stage, host: Host, command: &str) {
+        let writable = format!("{} topics writable", self.count);
+        stage.expect(host, command, 0, &writable).await;
+    }
 }
 
 #[test]
 fn a_switch_and_a_failover_move_more_names_than_fit_into_a_record_or_a_request() {
-    if is_full_suite() {
-        move_there_and_back(30_000, 40, "");
-    } else {
-        move_there_and_back(810, 249, "[limits]\nrequest_max_bytes = '128KiB'\n");
-    }
+    play(async |stage| {
+        let topics = ManyTopics::LONG_NAMES;
+        topics.mirror(stage).await;
+        topics.switch_to_west(stage).await;
+        stage.settle().await;
+
+        stage.west.kill().await;
+        stage.kill(WEST).await;
+        let command = "failover --to east --yes --abandon-source";
+        topics.fail_over(stage, EAST, command).await;
+    });
+}
+
+// Each move of a large cluster starts from a new pair, because simulating the start of the reverse
+// mirror would take hours. The reconciler and the data path space their passes over all topics by
+// the time that a pass takes, which is zero on the simulated clock.
+
+#[test]
+fn a_switch_moves_all_topics_of_a_large_cluster() {
+    play(async |stage| {
+        let topics = ManyTopics::of_large_cluster();
+        topics.mirror(stage).await;
+        topics.switch_to_west(stage).await;
+    });
+}
+
+#[test]
+fn a_failover_moves_all_topics_of_a_large_cluster() {
+    play(async |stage| {
+        let topics = ManyTopics::of_large_cluster();
+        topics.mirror(stage).await;
+
+        stage.east.kill().await;
+        stage.kill(EAST).await;
+        let command = "failover --to west --yes --abandon-source";
+        topics.fail_over(stage, WEST, command).await;
+    });
 }
