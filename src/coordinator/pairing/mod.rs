@@ -523,7 +523,7 @@ impl Pairing {
             .filter(|_| link == Link::Mutual)
             .and_then(|there| there.topic(&self.names.pair, topic));
         let watch = their_record.and_then(|record| record.source_watch);
-        if let Some(watch) = watch.filter(|watch| log_ends.of_topic(watch.topic_id).is_some()) {
+        if let Some(watch) = watch.filter(|watch| log_ends.topic.may_be(watch.topic_id)) {
             let written = (0..)
                 .zip(watch.partitions)
                 .filter(|(_, watched)| watched.records > 0);

@@ -42,7 +42,8 @@ impl OldCluster {
         match self {
             // Nobody could read the end offsets, so the timestamps of the records have to decide.
             Self::Unreachable => {}
-            Self::Responded(seen) if seen.topic == log_ends.topic => {
+            // An upgrade of the brokers may have given the topic its first id since.
+            Self::Responded(seen) if seen.topic.may_be(log_ends.topic) => {
                 let offsets = &mut log_ends.offsets;
                 offsets.retain(|index, _| seen.offsets.contains_key(index));
                 log_ends.lower_to(seen.offsets.clone());
@@ -71,6 +72,8 @@ mod tests {
             (Responded(ends(1, &[(0, 7)])), None, &[(0, 7)]),
             (Responded(ends(1, &[(1, 12)])), Some(true), &[(1, 10)]),
             (Responded(ends(2, &[(0, 7)])), Some(true), &[]),
+            // The topic had no id yet.
+            (Responded(ends(0, &[(0, 7)])), Some(true), &[(0, 7)]),
             // Failovers of version 0.6.0.
             (Unknown, Some(false), &current),
             (Unknown, Some(true), &[]),

@@ -9,8 +9,9 @@ pub struct ShortId(pub [u8; 8]);
 
 impl ShortId {
     /// False only if both ids are known and differ. See [`TopicId::may_be`].
-    pub fn may_be(self, listed: TopicId) -> bool {
-        self == Self::default() || listed.is_zero() || self == listed.into()
+    pub fn may_be(self, other: impl Into<Self>) -> bool {
+        let (other, unknown) = (other.into(), Self::default());
+        self == unknown || other == unknown || self == other
     }
 }
 

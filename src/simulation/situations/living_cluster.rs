@@ -53,6 +53,27 @@ fn a_record_written_right_after_the_failover_keeps_its_topic_until_an_operator_a
 }
 
 #[test]
+fn a_failover_approves_the_same_records_after_the_topic_has_got_its_first_id() {
+    for (late, end_on_east) in [(0, 105), (1, 121)] {
+        play(async |stage| {
+            stage.east.state().has_no_topic_ids = true;
+            fall_behind(stage).await;
+            stage
+                .expect(WEST, "failover --to west --yes", 0, "is active")
+                .await;
+            if late > 0 {
+                produce(&stage.east, "orders", late);
+            }
+            produce(&stage.west, "orders", 5);
+
+            stage.east.state().has_no_topic_ids = false;
+            stage.start(EAST).await;
+            assert_eq!(log_of(&stage.east, "orders").end(), end_on_east);
+        });
+    }
+}
+
+#[test]
 fn plan_and_run_approve_only_the_records_from_before_the_failover() {
     let command = "stop --mirror east-to-west --all --yes";
     for flag in ["", " --abandon-source"] {
