@@ -74,13 +74,25 @@ const STATIC_RETENTIONS: [(&str, &str); 3] = [
     ("log.retention.ms", "86400000"),
 ];
 
+/// These configs act only on a compacted topic.
+const OF_THE_CLEANER: [&str; 3] = [
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
+];
+
+/// Returns the values of the configs that act on the topic.
 async fn effective(cluster: &KafkaCluster, topic: &str) -> Vec<String> {
     let values = cluster
         .describe_config(&ConfigOf::Topic(topic.into()))
         .await;
+    let is_compacted = values["cleanup.policy"].contains("compact");
+
     CONFIGS
+        .into_iter()
+        .filter(|(key, ..)| is_compacted || !OF_THE_CLEANER.contains(key))
         .map(|(key, ..)| format!("{key}={}", values[key]))
-        .into()
+        .collect()
 }
 
 /// One mirror of a pair.
