@@ -58,8 +58,9 @@ mod long {
     async fn deleted_excluded_and_fully_migrated_topics_are_no_longer_mirrored_after_an_upgrade() {
         let program = released_program(RELEASE_0_5_0).await;
         let (source, destination) = shared_pair().await;
-        let names = ["lasting", "deleted", "excluded", "finished"].map(unique);
-        let topics @ [lasting, deleted, excluded, finished] = names.each_ref().map(String::as_str);
+        let names = ["lasting", "deleted", "excluded", "finished", "expiring"].map(unique);
+        let topics @ [lasting, deleted, excluded, finished, expiring] =
+            names.each_ref().map(String::as_str);
         for topic in topics {
             source.create_topic(topic, 1, 1, &[]).await;
             produce(source, topic, 0, &records(1, 10)).await;
@@ -103,13 +104,17 @@ mod long {
             .await;
         assert_eq!(end_of(destination, deleted).await, 10);
 
-        // Only the copy of the deleted topic expires.
+        // Only the copy of a topic that is deleted after the upgrade expires. Version 0.5.0 did not
+        // store whether the other one had a retention limit, so its deletion may be an accident.
         reconfigure(&daemon, |file| file.set("mirror.policy.keep_deleted", "1s"));
-        daemon
-            .wait_logged(&["deleted the copy of a deleted topic", deleted])
-            .await;
-        lines.pop();
         wait_for_ready_status(&mut daemon, &lines).await;
+        source.delete_topic(expiring).await;
+        daemon
+            .wait_logged(&["deleted the copy of a deleted topic", expiring])
+            .await;
+        lines.push("kept because the old topic was compacted or had no known".to_owned());
+        wait_for_ready_status(&mut daemon, &lines).await;
+        assert_eq!(end_of(destination, deleted).await, 10);
 
         for topic in [lasting, excluded, finished] {
             produce(source, topic, 0, &records(2, 5)).await;
