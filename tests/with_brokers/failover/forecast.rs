@@ -169,7 +169,8 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn status_and_metrics_estimate_the_failover_time_and_the_failover_meets_it() {
-        for (is_silent, estimate) in [(true, 16), (false, 3)] {
+        // The estimate is for a silent source. A refused connection saves the 2 s of the last probe.
+        for (is_silent, limit) in [(true, 14), (false, 12)] {
             let lent = proxied_pair().await;
             let source = lent.source;
             let destination = lent.destination;
@@ -192,24 +193,21 @@ mod long {
             let status = daemon.wait_until("figures", has_figures).await;
             let seconds = daemon.metric("truemirror_stop_estimate_seconds", &[]).await;
             assert_eq!(status["mirrors"][0]["stop_estimate_seconds"], seconds);
-            assert_eq!(seconds.round(), 16.0);
+            assert_eq!(seconds.round(), 14.0);
             assert_eq!(
                 daemon.metric_sum("truemirror_undecided_records", &[]).await,
                 3.0
             );
             open.abort().await;
             let printed = done(&mut daemon, &dry(&[])).await;
-            assert!(
-                printed.contains(&format!("about {estimate} s")),
-                "{printed}"
-            );
+            assert!(printed.contains("about 14 s"), "{printed}");
             match is_silent {
                 true => source.pause(1),
                 false => source.kill(1),
             }
             let took = stop_and_time(&mut daemon, &topic, 20).await;
-            let what = format!("stop with an estimate of {estimate} s");
-            check_time_limit(Duration::from_secs(estimate), &what, took);
+            let what = format!("stop with an estimate of {limit} s");
+            check_time_limit(Duration::from_secs(limit), &what, took);
         }
     }
 }
