@@ -1,5 +1,5 @@
 //! Measures how quickly a stop makes hundreds of partitions writable. The source is alive, has just
-//! died, or has been dead since before truemirror restarted.
+//! died, is already known to be down, or has been dead since before truemirror restarted.
 
 use std::time::Duration;
 
@@ -14,13 +14,19 @@ use crate::support::proxy::Mode;
 use crate::support::status::{check_time_limit, partitions, scaled};
 use crate::support::steps::{all_ends, produce, restart, stop_and_time};
 
+/// The time for the stop itself.
+const WORK: Duration = Duration::from_secs(3);
+
+/// A process waits this long before it counts a source as down.
+const SILENCE: Duration = Duration::from_secs(10);
+
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_a_mirror_under_load_is_quick_with_a_live_source_and_with_a_dead_one() {
     let width: i32 = scaled(40, 200);
     let lent = proxied_pair().await;
     let source = lent.source;
     let destination = lent.destination;
-    let topics: Vec<String> = ["live", "dead", "restarted"]
+    let topics: Vec<String> = ["live", "dead", "down", "restarted"]
         .iter()
         .map(|name| unique(name))
         .collect();
@@ -48,13 +54,14 @@ async fn stopping_a_mirror_under_load_is_quick_with_a_live_source_and_with_a_dea
             partitions(status).iter().filter(in_step).count() == all.len()
         })
         .await;
-    let [live, dead, restarted] = &*names else {
-        panic!("three topics");
+    let [live, dead, down, restarted] = &*names else {
+        panic!("four topics");
     };
     let count = width as usize;
     let mut took = vec![stop_and_time(&mut daemon, live, count).await];
     source.proxy().set_mode_of_all(Mode::Refuse);
     took.push(stop_and_time(&mut daemon, dead, count).await);
+    took.push(stop_and_time(&mut daemon, down, count).await);
     restart(&mut daemon).await;
     poll_until("ready", async || match daemon.get("/readyz").await? {
         (200, _) => Ok(()),
@@ -65,12 +72,15 @@ async fn stopping_a_mirror_under_load_is_quick_with_a_live_source_and_with_a_dea
     load.stop().await;
     let barriers = daemon.log_lines_with(&[" stopped ", "fenced=true"]);
     assert_eq!(barriers.len(), all.len());
-    for (source, took) in ["alive", "dead", "dead since before a restart"]
-        .iter()
-        .zip(took)
-    {
+    let limits = [
+        ("alive", WORK),
+        ("dead", SILENCE + WORK),
+        ("known to be down", WORK),
+        ("dead since before a restart", SILENCE + WORK),
+    ];
+    for ((source, limit), took) in limits.into_iter().zip(took) {
         let what = format!("{width} partitions STOPPED under load, source {source}");
-        check_time_limit(Duration::from_secs(3), &what, took);
+        check_time_limit(limit, &what, took);
     }
     for topic in &names {
         let ended = all_ends(destination, topic).await;
