@@ -52,7 +52,6 @@ impl Security {
 
 /// A value that converts to a [`Security`]. The root crate keeps its own, unchanging `Security`
 /// type so that its public API stays compatible. Through this trait, a function accepts both types.
-#[doc(hidden)]
 pub trait ToSecurity {
     fn to_security(&self) -> Security;
 }

@@ -26,7 +26,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ReadModel {
     /// Returns, for each topic, the partitions whose repair waits for an operator.
-    #[doc(hidden)]
     pub fn waiting_repairs(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<i32>> {
         let waiting = self.pick_partitions(mirror, |value| is_repair_given_up(value).then_some(()));
 
@@ -41,7 +40,6 @@ impl ReadModel {
     /// writable only because the mirror no longer selects them do not count. They have no state
     /// record of a switch or failover, and no `source_watch`, which looks for producers left on the
     /// source.
-    #[doc(hidden)]
     pub fn has_moved_topics(&self, mirror: &Arc<str>) -> bool {
         let watched =
             self.pick_topics(mirror, |record| record.source_watch.is_some().then_some(()));
@@ -57,7 +55,6 @@ impl ReadModel {
     }
 
     /// How much of the destination of a one-way mirror belongs to applications.
-    #[doc(hidden)]
     pub fn destination_use(&self, mirror: &Arc<str>) -> DestinationUse {
         let moved_with_all =
             self.pick_topics(mirror, |record| record.stopped_with_all.then_some(()));
@@ -81,7 +78,6 @@ impl Earlier<'_> {
     /// - applications have used the destination earlier, and may have created this topic there.
     ///
     /// Otherwise the `on_divergence` setting approves every repair.
-    #[doc(hidden)]
     pub fn needs_approval(&self, topic: &Arc<str>) -> bool {
         let reverses_switch = self.there.is_some_and(|(there, destination_id)| {
             let mut mirrors = there.mirrors().into_keys();
@@ -126,7 +122,6 @@ impl Earlier<'_> {
 impl Handle {
     /// The log end offsets of these topics on the destination, including records that are not yet
     /// replicated. A topic is omitted unless all of its leaders respond in time.
-    #[doc(hidden)]
     pub async fn read_log_ends(&self, topics: &[Arc<str>]) -> BTreeMap<Arc<str>, LogOffsets> {
         let Some(location) = self.location.as_ref().filter(|_| !topics.is_empty()) else {
             return BTreeMap::new();

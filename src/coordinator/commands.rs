@@ -13,7 +13,6 @@ use super::model::ReadModel;
 
 impl ReadModel {
     /// The recorded commands of a mirror that belongs to a pair, by the topics that they apply to.
-    #[doc(hidden)]
     pub fn commands(&self, mirror: &Arc<str>) -> BTreeMap<Scope, Commands> {
         let commands = self.with_mirror_shard(mirror, |shard| {
             let of_mirror = shard
@@ -29,7 +28,6 @@ impl ReadModel {
 
     /// The state record of a topic, provided that the mirror has applied its config overrides to
     /// the destination topic since it last started mirroring it.
-    #[doc(hidden)]
     pub fn held_copy(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         let key = Scope::Topic(Arc::clone(topic)).of(mirror);
         let commands =

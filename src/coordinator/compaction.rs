@@ -39,7 +39,6 @@ pub fn compaction_notes(
 
 impl Earlier<'_> {
     /// See [`compaction_notes`].
-    #[doc(hidden)]
     pub fn compaction_notes(&self, topic: &Arc<str>, ids: BySide<TopicId>) -> CompactionNotes {
         let there = self.there.map(|(model, _)| model);
         compaction_notes(self.mirror, self.here, there, topic, ids)

@@ -15,14 +15,12 @@ use truemirror_domain::types::TopicId;
 use super::model::ReadModel;
 
 impl ReadModel {
-    #[doc(hidden)]
     pub fn source_retention(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Retention> {
         let note = self.note(&NoteKind::SourceRetention.of(mirror, topic))?;
         note.value::<kinds::SourceRetention>().cloned()
     }
 
     /// Returns, for each topic, the mismatches in its [`Note::ConfigMismatches`].
-    #[doc(hidden)]
     pub fn config_mismatches(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<ConfigMismatch>> {
         let mut noted = self.note_values::<kinds::ConfigMismatches>(mirror);
         // An older version restarts mirroring of a topic without removing its recorded mismatches.
@@ -36,7 +34,6 @@ impl ReadModel {
 
     /// Returns, for each topic, all configs that its last stop has left different from the source's:
     /// its mismatches, and a `retention.ms` that stays unlimited after the undo of a deletion.
-    #[doc(hidden)]
     pub fn config_warnings(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<ConfigMismatch>> {
         let mut warnings = self.config_mismatches(mirror);
         let revived = self.noted_topics(NoteKind::Revived, mirror);
@@ -59,7 +56,6 @@ impl ReadModel {
     /// True if a switch or failover has left this topic with a shorter retention than its source
     /// had, and no operator has accepted that. The topic may then have deleted records too early,
     /// so its log start offset does not prove that the records below it were meant to expire.
-    #[doc(hidden)]
     pub fn has_unintended_retention(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         self.mirrors().keys().any(|mirror| {
             let mismatches = self.mismatches_of(mirror, topic);

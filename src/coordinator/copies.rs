@@ -78,7 +78,6 @@ fn follows_original(partition: &PartitionValue) -> bool {
 impl ReadModel {
     /// Configures the connections to `source` so that a log with a late start appears to begin at
     /// the first offset of its copy. `self` must be the state topic of `destination`.
-    #[doc(hidden)]
     pub fn show_late_starts(&self, source: &Cluster, destination: &Cluster) {
         let model = self.clone();
         let leaders = BySide {
@@ -95,7 +94,6 @@ impl ReadModel {
     }
 
     /// True if the late start of this copy, that is, its first offsets, is recorded.
-    #[doc(hidden)]
     pub fn has_late_start(
         &self,
         mirror: &Arc<str>,
@@ -109,7 +107,6 @@ impl ReadModel {
 
     /// True if the mirror has recorded the source's end offsets at its first run with this value of
     /// `mirror.topics.start`.
-    #[doc(hidden)]
     pub fn has_beginning(&self, mirror: &Arc<str>, start: Start) -> bool {
         self.note(&NoteKind::Began.of_mirror(mirror)) == Some(Note::Began(start))
     }
@@ -117,7 +114,6 @@ impl ReadModel {
     /// The source's end offsets when the mirror first ran with this value of `mirror.topics.start`.
     /// A late start may skip only the records below them. `None` if the mirror has not run with
     /// this value.
-    #[doc(hidden)]
     pub fn beginning(&self, mirror: &Arc<str>, start: Start) -> Option<Beginning> {
         let Some(began) = self.note(&NoteKind::Began.of_mirror(mirror)) else {
             return self.beginning_by_copies(mirror);
@@ -151,7 +147,6 @@ impl ReadModel {
     /// The mirrors that replicate from `destination` into our source. Call this on the source's
     /// state topic. Their copies must not be mirrored back to `destination`. Empty unless our
     /// mirror has a topic prefix.
-    #[doc(hidden)]
     pub fn opposite_mirrors(&self, destination: &Cluster) -> Vec<Arc<str>> {
         if self.prefix.is_empty() {
             return Vec::new();
@@ -168,7 +163,6 @@ impl ReadModel {
     }
 
     /// The copies and synced consumer offsets of the [opposite mirrors](Self::opposite_mirrors).
-    #[doc(hidden)]
     pub fn opposite_records(&self, destination: &Cluster) -> OppositeRecords {
         let mut records = OppositeRecords::default();
         for mirror in self.opposite_mirrors(destination) {
@@ -220,7 +214,6 @@ impl ReadModel {
 
     /// The ACLs that the opposite mirrors have copied from `destination` to our source. Topic names
     /// are returned with our topic prefix in front.
-    #[doc(hidden)]
     pub fn acls_from(&self, destination: &Cluster) -> BTreeSet<AclRule> {
         let rules = self
             .opposite_mirrors(destination)
@@ -239,7 +232,6 @@ impl ReadModel {
 
     /// An error message if the mirror cannot continue with this prefix, because it has already
     /// mirrored a topic of `source` under another name.
-    #[doc(hidden)]
     pub fn other_prefix(
         &self,
         mirror: &Arc<str>,

@@ -136,7 +136,6 @@ decisions! {
 
     /// Like `remember_within_turn`. If the state record is written, also notes the retention of the
     /// source topic.
-    #[doc(hidden)]
     fn remember_with_retention(
         draft, mirror: &Arc<str>, topic: Arc<str>, seen: TopicValue, retention: Retention
     ) -> bool {
@@ -148,7 +147,6 @@ decisions! {
     }
 
     /// Updates the noted retention of these source topics. See `Draft::renew_source_retention`.
-    #[doc(hidden)]
     fn renew_source_retention(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, Retention)>) -> () {
         for (topic, retention) in topics {
             draft.renew_source_retention(mirror, &topic, retention);
@@ -157,7 +155,6 @@ decisions! {
 
     /// Returns the config values to restore and the source's retention, for those of `topics` whose
     /// configs the mirror overrides.
-    #[doc(hidden)]
     fn recorded_configs(
         draft, mirror: &Arc<str>, topics: Vec<Arc<str>>
     ) -> BTreeMap<Arc<str>, RecordedConfigs> {
@@ -174,7 +171,6 @@ decisions! {
 
     /// Stops reporting the configs that a stop could not restore, where an operator has changed
     /// them since. See `Draft::end_changed_mismatches`.
-    #[doc(hidden)]
     fn end_changed_mismatches(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, Values)>) -> () {
         for (topic, effective) in topics {
             draft.end_changed_mismatches(mirror, &topic, &effective);
@@ -205,13 +201,11 @@ decisions! {
     }
 
     /// Returns the progress of all early rescues.
-    #[doc(hidden)]
     fn early_rescues(draft, mirror: &Arc<str>) -> EarlyRescues {
         draft.early_rescues(mirror)
     }
 
     /// Records the progress of an early rescue. See `Draft::note_early_rescue`.
-    #[doc(hidden)]
     fn note_early_rescue(
         draft, mirror: &Arc<str>, rescue_topic: Arc<str>, rescue: EarlyRescue
     ) -> bool {
@@ -220,7 +214,6 @@ decisions! {
 
     /// Records that the records saved by an early rescue are gone from these topics, or are about
     /// to be truncated. See `Draft::note_rescued_as_removed`.
-    #[doc(hidden)]
     fn note_rescued_as_removed(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in topics {
             draft.note_rescued_as_removed(mirror, &topic);
@@ -229,7 +222,6 @@ decisions! {
 
     /// Records that the saved records have been truncated from the topic, so that the next repair
     /// gets a new rescue topic. See `Draft::close_rescue`.
-    #[doc(hidden)]
     fn close_rescue(draft, mirror: Arc<str>, topic: Arc<str>) -> () {
         draft.close_rescue(mirror, &topic)
     }
@@ -248,7 +240,6 @@ decisions! {
 
     /// Like `stop_topics`, for an operator's command. Also writes the note that tracks each stop.
     /// See `Draft::stop_noted_topics`.
-    #[doc(hidden)]
     fn stop_noted_topics(
         draft,
         mirror: Arc<str>,
@@ -262,7 +253,6 @@ decisions! {
 
     /// Tells the running stops of these topics not to wait for the source any longer. See
     /// `Draft::abandon_source`.
-    #[doc(hidden)]
     fn abandon_source(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in &topics {
             draft.abandon_source(mirror, topic);
@@ -270,7 +260,6 @@ decisions! {
     }
 
     /// Records the result of each topic's stop. See `Draft::record_stop_result`.
-    #[doc(hidden)]
     fn record_stop_results(
         draft,
         mirror: &Arc<str>,
@@ -282,7 +271,6 @@ decisions! {
     }
 
     /// Records these topics as stopped, each independently. See `Draft::stop_topics`.
-    #[doc(hidden)]
     fn stop_topics(
         draft,
         mirror: Arc<str>,
@@ -294,21 +282,18 @@ decisions! {
     }
 
     /// Records that the mirror's config overrides are applied to the topic. See `Draft::note_held`.
-    #[doc(hidden)]
     fn note_held(draft, mirror: &Arc<str>, topic: Arc<str>) -> () {
         draft.note_held(mirror, &topic);
     }
 
     /// Removes the recorded switch and failover commands of topics that no longer exist. See
     /// `Draft::forget_commands`.
-    #[doc(hidden)]
     fn forget_commands(draft, mirror: &Arc<str>, topics: BTreeMap<Arc<str>, Commands>) -> () {
         draft.forget_commands(mirror, topics);
     }
 
     /// Records a topic that the mirror does not know yet as stopped, if all of its other topics
     /// are. See `Draft::leave_topic`.
-    #[doc(hidden)]
     fn leave_topic(draft, mirror: Arc<str>, topic: Arc<str>) -> bool {
         draft.leave_topic(mirror, &topic)
     }
@@ -316,7 +301,6 @@ decisions! {
     /// Lets stops proceed that were waiting for the destination to get topics or partitions which
     /// the source had just added. The flag of each topic is true if the mirror has created or
     /// accepted the destination topic. See `Draft::end_additions`.
-    #[doc(hidden)]
     fn end_additions(draft, mirror: Arc<str>, topics: Vec<(Arc<str>, bool)>) -> () {
         for (topic, exists) in &topics {
             draft.end_additions(mirror, topic, *exists);
@@ -324,7 +308,6 @@ decisions! {
     }
 
     /// Changes the leader epochs in the state records of many topics, with one append.
-    #[doc(hidden)]
     fn change_epochs(draft, mirror: &Arc<str>, changes: Vec<(Arc<str>, EpochChange)>) -> () {
         for (topic, change) in changes {
             draft.change_epochs(mirror, &topic, change);
@@ -333,7 +316,6 @@ decisions! {
 
     /// Records the current configs of topics before a fill changes them. Returns the topics whose
     /// configs may change now, each with the values to restore.
-    #[doc(hidden)]
     fn record_fill_configs(
         draft,
         mirror: &Arc<str>,
@@ -348,7 +330,6 @@ decisions! {
     }
 
     /// Records that these topics have their usual configs again after a fill.
-    #[doc(hidden)]
     fn forget_fill_configs(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in topics {
             draft.forget_fill_configs(mirror, &topic);
@@ -358,7 +339,6 @@ decisions! {
     /// Records what is known about producers that still write to the source after a stop. Each
     /// entry has the topic, and the version (`state_epoch`) of the state record that it was
     /// computed from. See `Draft::record_watch`.
-    #[doc(hidden)]
     fn record_watches(
         draft,
         mirror: &Arc<str>,
@@ -370,7 +350,6 @@ decisions! {
     }
 
     /// Dismisses the warnings about these topics. See `Draft::acknowledge`.
-    #[doc(hidden)]
     fn acknowledge(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in &topics {
             draft.acknowledge(mirror, topic);
@@ -378,7 +357,6 @@ decisions! {
     }
 
     /// Sets the same note on each of these topics.
-    #[doc(hidden)]
     fn set_notes(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, note: Note) -> () {
         for topic in &topics {
             draft.set_note(mirror, topic, note.clone());
@@ -386,7 +364,6 @@ decisions! {
     }
 
     /// Removes a note from each of these topics.
-    #[doc(hidden)]
     fn remove_notes(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, kind: NoteKind) -> () {
         for topic in &topics {
             draft.remove_note(kind.of(mirror, topic));
@@ -394,7 +371,6 @@ decisions! {
     }
 
     /// Sets a separate note on each topic.
-    #[doc(hidden)]
     fn set_each_note(draft, mirror: &Arc<str>, notes: Vec<(Arc<str>, Note)>) -> () {
         for (topic, note) in notes {
             draft.set_note(mirror, &topic, note);
@@ -404,7 +380,6 @@ decisions! {
     /// Called when a cluster is back after a failover. Grants a permit for each topic, up to the
     /// given log end offsets. The `i32` numbers the current turn, which gets at most one such
     /// permit. See `Draft::note_return`.
-    #[doc(hidden)]
     fn note_returns(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, i32, LogOffsets)>) -> () {
         for (topic, turn, log_ends) in topics {
             draft.note_return(mirror, &topic, turn, log_ends);
@@ -413,7 +388,6 @@ decisions! {
 
     /// Lets a repair remove records from these topics, although the safety checks would prevent it.
     /// See `Draft::allow_repair`.
-    #[doc(hidden)]
     fn allow_repairs(draft, mirror: &Arc<str>, topics: BTreeSet<Arc<str>>) -> () {
         for topic in topics {
             draft.allow_repair(mirror, &topic);
@@ -422,7 +396,6 @@ decisions! {
 
     /// Lowers a topic's permit to the end offsets that a truncation has left. See
     /// `Draft::narrow_permit`.
-    #[doc(hidden)]
     fn narrow_permit(
         draft, mirror: &Arc<str>, topic: Arc<str>, new_ends: OffsetsByPartition
     ) -> () {
@@ -430,7 +403,6 @@ decisions! {
     }
 
     /// Removes these permits, unless they have been replaced meanwhile. See `Draft::end_permit`.
-    #[doc(hidden)]
     fn end_permits(draft, mirror: &Arc<str>, permits: BTreeMap<Arc<str>, RepairPermit>) -> () {
         for (topic, permit) in &permits {
             draft.end_permit(mirror, topic, permit);
@@ -439,7 +411,6 @@ decisions! {
 
     /// Records the log start offsets that these topics had when they became writable. See
     /// `Draft::note_active_from`.
-    #[doc(hidden)]
     fn note_active_from(draft, mirror: &Arc<str>, starts: BTreeMap<Arc<str>, LogOffsets>) -> () {
         for (topic, log_starts) in starts {
             draft.note_active_from(mirror, &topic, log_starts);
@@ -448,7 +419,6 @@ decisions! {
 
     /// Records, by partition, offsets that this cluster deleted before they were mirrored or saved
     /// to a rescue topic. See `Draft::note_expired`.
-    #[doc(hidden)]
     fn note_expired(
         draft, mirror: &Arc<str>, topic: Arc<str>, lost: BTreeMap<i32, Range<i64>>
     ) -> () {
@@ -456,52 +426,44 @@ decisions! {
     }
 
     /// Returns a topic's current note of this kind.
-    #[doc(hidden)]
     fn note_here(draft, mirror: &Arc<str>, kind: NoteKind, topic: Arc<str>) -> Option<Note> {
         draft.note(&kind.of(mirror, &topic)).cloned()
     }
 
     /// Records the patterns by which the mirror selects its topics.
-    #[doc(hidden)]
     fn note_selection(draft, mirror: &Arc<str>, selection: SelectionNote) -> () {
         draft.note_selection(mirror, selection);
     }
 
     /// Stores or removes the note that the source looks wiped.
-    #[doc(hidden)]
     fn change_wipe(draft, mirror: &Arc<str>, change: WipeChange) -> () {
         draft.change_wipe(mirror, change);
     }
 
     /// Records when the mirror first had these topics.
-    #[doc(hidden)]
     fn note_first_seen(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, now_ms: i64) -> () {
         draft.note_first_seen(mirror, topics, now_ms);
     }
 
     /// Records that an operator has restarted mirroring while applications were using the
     /// destination. See `Note::TakenBack`.
-    #[doc(hidden)]
     fn note_taken_back(draft, mirror: &Arc<str>) -> () {
         draft.note_taken_back(mirror);
     }
 
     /// Replaces the stored list of persistent differences between the mirror's two clusters.
-    #[doc(hidden)]
     fn note_differences(draft, mirror: &Arc<str>, differences: NotedDifferences) -> () {
         draft.note_differences(mirror, differences);
     }
 
     /// Records that `truemirror finish` has permanently ended the mirroring of topics. See
     /// `Draft::note_finished`.
-    #[doc(hidden)]
     fn note_finished(draft, mirror: &Arc<str>, finished: Finished) -> bool {
         draft.note_finished(mirror, &finished)
     }
 
     /// Takes the next cleanup step for topics after `truemirror finish`: stops each topic, or has
     /// its state records removed. See `Draft::wind_down`.
-    #[doc(hidden)]
     fn wind_down(draft, mirror: &Arc<str>, topics: BTreeSet<Arc<str>>) -> () {
         for topic in &topics {
             draft.wind_down(mirror, topic);
@@ -510,14 +472,12 @@ decisions! {
 
     /// Undoes `truemirror finish` for these topics, and returns those for which that succeeded. See
     /// `Draft::resume_finished`.
-    #[doc(hidden)]
     fn resume_finished(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> Vec<Arc<str>> {
         topics.into_iter().filter(|topic| draft.resume_finished(mirror, topic)).collect()
     }
 
     /// Undoes `truemirror finish` for topics for which the other site has undone it. See
     /// `Draft::follow_resumption`.
-    #[doc(hidden)]
     fn follow_resumptions(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in &topics {
             draft.follow_resumption(mirror, topic);
@@ -526,7 +486,6 @@ decisions! {
 
     /// Makes the mirror responsible again for the ACLs that deny writes to these topics, which
     /// `truemirror finish` had left in place. See `Draft::take_left_fence`.
-    #[doc(hidden)]
     fn take_left_fences(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> () {
         for topic in &topics {
             draft.take_left_fence(mirror, topic);
@@ -535,7 +494,6 @@ decisions! {
 
     /// Updates the notes about topics that are no longer mirrored, such as deleted ones. See
     /// `Draft::change_unmirrored`.
-    #[doc(hidden)]
     fn change_unmirrored(draft, mirror: &Arc<str>, changes: Vec<UnmirroredChange>) -> () {
         for change in changes {
             draft.change_unmirrored(mirror, change);
@@ -544,7 +502,6 @@ decisions! {
 
     /// Records what is known about a destination topic whose source topic was deleted. See
     /// `Draft::note_kept_copy`.
-    #[doc(hidden)]
     fn note_kept_copy(
         draft, mirror: &Arc<str>, topic: Arc<str>, note: Unmirrored, kept: KeptCopy
     ) -> bool {
@@ -553,7 +510,6 @@ decisions! {
 
     /// Records the source's end offsets at the mirror's first run with this value of
     /// `mirror.topics.start`. See `Draft::note_beginning`.
-    #[doc(hidden)]
     fn note_beginning(draft, mirror: &Arc<str>, start: Start, beginning: Beginning) -> () {
         draft.note_beginning(mirror, start, beginning);
     }
@@ -561,7 +517,6 @@ decisions! {
     /// Records the first offsets of a destination topic that skips the source's older records,
     /// unless they are already recorded for these topic `ids`. Replaces a note about earlier topics
     /// of the same name. True if the note was written.
-    #[doc(hidden)]
     fn note_late_start(
         draft,
         mirror: &Arc<str>,
@@ -580,7 +535,6 @@ decisions! {
     }
 
     /// Sets the notes of these quotas; `None` removes a note.
-    #[doc(hidden)]
     fn note_quotas(draft, mirror: &Arc<str>, notes: Vec<(Arc<str>, Option<QuotaValue>)>) -> () {
         for (name, value) in notes {
             match value {
@@ -593,7 +547,6 @@ decisions! {
     /// Marks topics as ended, so that all of their state records are removed. Skips a topic whose
     /// state record has a version (`state_epoch`) other than the given one, because the caller's
     /// decision was based on stale data. `None` stands for a topic that has only partition states.
-    #[doc(hidden)]
     fn end_topics(draft, mirror: &Arc<str>, topics: Vec<(Arc<str>, Option<i32>)>) -> () {
         for (topic, state_epoch) in &topics {
             let record = draft.topic(mirror, topic);
@@ -605,14 +558,12 @@ decisions! {
 
     /// Returns the state record of the mirror's planned switch. The response authorizes the caller
     /// to act on it.
-    #[doc(hidden)]
     fn switch_here(draft, mirror: &Arc<str>) -> Option<SwitchValue> {
         draft.switch(mirror).cloned()
     }
 
     /// Begins a planned switch of the selected topics, or finds the running switch that has them.
     /// See `Draft::begin_switch`.
-    #[doc(hidden)]
     fn begin_switch(
         draft,
         mirror: &Arc<str>,
@@ -626,14 +577,12 @@ decisions! {
 
     /// Updates the state record of a switch, if it is still at the step `from`. See
     /// `Draft::advance_switch`.
-    #[doc(hidden)]
     fn advance_switch(draft, mirror: &Arc<str>, from: SwitchStep, value: SwitchValue) -> bool {
         draft.advance_switch(mirror, from, value)
     }
 
     /// Returns a consistent view of the state records of the mirror and of its topics. The response
     /// authorizes the caller to act on them.
-    #[doc(hidden)]
     fn records_here(
         draft,
         mirror: &Arc<str>
@@ -642,7 +591,6 @@ decisions! {
     }
 
     /// Updates what is recorded about write fences. See `Draft::change_fences`.
-    #[doc(hidden)]
     fn record_fences(
         draft,
         mirror: &Arc<str>,
@@ -652,13 +600,11 @@ decisions! {
     }
 
     /// Returns the deny ACLs that a fence of the standby lists for these topics.
-    #[doc(hidden)]
     fn fence_listing(draft, mirror: &Arc<str>, kind: FenceKind, topics: Vec<Arc<str>>) -> Listing {
         draft.fence_listing(mirror, kind, &topics)
     }
 
     /// Lists deny ACLs before they are created. See `Draft::list_denials`.
-    #[doc(hidden)]
     fn list_denials(
         draft,
         mirror: &Arc<str>,
@@ -670,20 +616,17 @@ decisions! {
     }
 
     /// Reverses `list_denials`.
-    #[doc(hidden)]
     fn delist_denials(draft, mirror: &Arc<str>, kind: FenceKind, rules: BTreeSet<AclRule>) -> () {
         draft.delist_denials(mirror, kind, rules)
     }
 
     /// Like `remember_topic`, but rejects config overrides that arrive too late, when the reverse
     /// mirror may already replicate the topic. See `Draft::remember_within_turn`.
-    #[doc(hidden)]
     fn remember_within_turn(draft, mirror: Arc<str>, topic: Arc<str>, value: TopicValue) -> bool {
         draft.remember_within_turn(mirror, &topic, value)
     }
 
     /// Like `remember_within_turn`, for many topics. Returns false unless all were stored.
-    #[doc(hidden)]
     fn remember_all_within_turn(
         draft, mirror: &Arc<str>, records: BTreeMap<Arc<str>, TopicValue>
     ) -> bool {
@@ -696,7 +639,6 @@ decisions! {
 
     /// Starts topics that the mirror has not yet given up to the reverse mirror. The result is
     /// false for a topic that needs `take_turns` instead. See `Draft::start_within_turn`.
-    #[doc(hidden)]
     fn start_within_turn(
         draft, mirror: &Arc<str>, topics: Vec<Arc<str>>, seen_offset: Option<i64>, dry_run: bool
     ) -> Vec<Result<bool, Refusal>> {
@@ -707,13 +649,11 @@ decisions! {
 
     /// Returns all of the mirror's state records about consumer groups. The response authorizes the
     /// caller to act on them.
-    #[doc(hidden)]
     fn group_records(draft, mirror: &Arc<str>) -> GroupRecords {
         draft.group_records(mirror)
     }
 
     /// Writes or removes state records about consumer groups. See `Draft::write_groups`.
-    #[doc(hidden)]
     fn write_groups(
         draft,
         mirror: &Arc<str>,
@@ -725,14 +665,12 @@ decisions! {
 
     /// Records that mirroring of a topic starts at `ends`, and that all consumer offsets now on the
     /// destination date from before that. See `Draft::inherit_offsets`.
-    #[doc(hidden)]
     fn inherit_offsets(draft, mirror: &Arc<str>, topic: Arc<str>, ends: OffsetsByPartition) -> () {
         draft.inherit_offsets(mirror, &topic, &ends);
     }
 
     /// Records where each consumer group should resume, before its offsets are deleted along with
     /// the destination topic. See `Draft::keep_group_offsets`.
-    #[doc(hidden)]
     fn keep_group_offsets(
         draft,
         mirror: &Arc<str>,

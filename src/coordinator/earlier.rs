@@ -71,7 +71,6 @@ impl Earlier<'_> {
 
     /// Returns [`Self::partition_began_at`] for each partition of a topic, with `i64::MAX` for an
     /// unknown offset.
-    #[doc(hidden)]
     pub fn source_began_at(
         &self,
         topic: &Arc<str>,
@@ -88,7 +87,6 @@ impl Earlier<'_> {
     /// records because mirroring into it skipped them, or because it lost them while it was the
     /// standby. `None` if that offset is unknown, or if the source's retention is shorter than
     /// intended.
-    #[doc(hidden)]
     pub fn partition_began_at(&self, name: &TopicPartition, ids: BySide<TopicId>) -> Option<i64> {
         let without_note = || (!self.is_direction_chosen(&name.topic)).then_some(0);
         let noted_here = self.here.first_offset(name, ids.reversed());
@@ -108,7 +106,6 @@ impl Earlier<'_> {
     /// True if the topic has mirrors in both directions, and an operator has chosen its active
     /// cluster or still has to. The source may then have been the standby earlier without any state
     /// record that says so, for example after the state topic was lost.
-    #[doc(hidden)]
     pub fn is_direction_chosen(&self, topic: &Arc<str>) -> bool {
         let mirror = self.here.mirror(self.mirror);
         let has_pair = mirror.is_some_and(|mirror| mirror.pair.is_some());

@@ -43,7 +43,6 @@ impl PendingFinalSyncs {
 
 impl ReadModel {
     /// Returns the topics of a mirror whose final offset sync is still pending.
-    #[doc(hidden)]
     pub fn last_rounds(&self, mirror: &Arc<str>) -> PendingFinalSyncs {
         let topics = self.topics(mirror);
         let raising = topics
@@ -78,7 +77,6 @@ impl ReadModel {
 
     /// True if the mirror has synced the offsets of any group for this topic. See
     /// `Shard::has_synced_offsets`.
-    #[doc(hidden)]
     pub fn has_synced_offsets(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let has_synced_offsets =
             self.with_mirror_shard(mirror, |shard| shard.has_synced_offsets(mirror, topic));
@@ -87,7 +85,6 @@ impl ReadModel {
 
     /// True if a mirror has written to the topic with this ID. Consumer groups may then have moved
     /// to this cluster and committed offsets of their own.
-    #[doc(hidden)]
     pub fn has_copied_into(&self, topic: &Arc<str>, topic_id: TopicId) -> bool {
         let records = self
             .mirrors()

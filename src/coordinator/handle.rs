@@ -108,7 +108,6 @@ impl Handle {
 
     /// Waits until the model has the records that all coordinators have written by now. False if
     /// that is not certain within `limit`.
-    #[doc(hidden)]
     pub async fn read_to_end(&self, limit: Duration) -> bool {
         match &self.location {
             Some(location) => {
@@ -119,7 +118,6 @@ impl Handle {
     }
 
     /// The name of the state topic.
-    #[doc(hidden)]
     pub fn topic_name(&self) -> Option<&Arc<str>> {
         Some(&self.location.as_ref()?.topic)
     }
@@ -195,7 +193,6 @@ impl Handle {
 
     /// The time of a destination broker, in milliseconds since 1970. It is known only to the
     /// coordinator of the mirror, and only if truemirror may write control records.
-    #[doc(hidden)]
     pub async fn broker_time_ms(&self, mirror: &str) -> Option<i64> {
         let (response, receiver) = oneshot::channel();
         let shard_index = |count| route::of_mirror(mirror, count);
@@ -302,7 +299,6 @@ impl Handle {
     /// model. The model lags behind the log, so the selection may be incomplete. `is_missed` says
     /// whether the caller would have selected a topic that is not in `topics`. If the log has such
     /// a topic in the stopped state, this changes nothing and fails with `Loading`.
-    #[doc(hidden)]
     pub async fn change_all_topics(
         &self,
         mirror: Arc<str>,
@@ -373,7 +369,6 @@ impl Handle {
 #[allow(clippy::unwrap_used, reason = "only tests call this code")]
 impl Handle {
     /// The handle of a process that coordinates nothing and has read nothing.
-    #[doc(hidden)]
     pub fn without_states(metrics: Metrics) -> Self {
         Self {
             shards: watch::Sender::default().subscribe(),
@@ -390,7 +385,6 @@ impl Handle {
 
     /// The handle of a process that has read these records in a state topic of one partition, and
     /// coordinates nothing.
-    #[doc(hidden)]
     pub fn from_state_records(records: Vec<StateRecord>) -> Self {
         let handle = Self::without_states(Metrics::new("0").unwrap());
         handle.model.begin(1);
@@ -399,7 +393,6 @@ impl Handle {
     }
 
     /// Applies further records to the read model.
-    #[doc(hidden)]
     pub fn apply_state_records(&self, records: Vec<StateRecord>) {
         let records: Vec<_> = (self.model.end(0)..).zip(records).collect();
         let end = records.last().map_or(0, |(offset, _)| offset + 1);

@@ -113,7 +113,6 @@ pub use self::pairing::Pairing;
 use self::pairing::Pairings;
 pub use self::selector::TopicSelector;
 pub use self::sharing::{MirrorWork, Sharing};
-#[doc(hidden)]
 pub use self::stops::SourceWait;
 use self::tail::{PANIC_PAUSE, StateTopicReader};
 use self::topic::TopicIds;

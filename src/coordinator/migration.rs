@@ -25,7 +25,6 @@ impl ReadModel {
     /// Returns which cluster clients use for each topic of a mirror that has no pair. Empty if the
     /// mirror has a topic `prefix`: its destination topics are separate from their originals, so
     /// making them writable moves no application.
-    #[doc(hidden)]
     pub fn active_topics(&self, mirror: &Arc<str>, prefix: &TopicPrefix) -> ActiveTopics {
         if !prefix.is_empty() {
             return ActiveTopics::default();
@@ -56,14 +55,12 @@ impl ReadModel {
 
     /// The topics that the mirror mirrors or has mirrored, including kept copies and finished
     /// topics.
-    #[doc(hidden)]
     pub fn recorded_topics(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         let recorded = self.pick_all_topics(mirror, |_| Some(())).into_keys();
         let finished = self.finished(mirror).topics.into_keys();
         recorded.chain(finished).collect()
     }
 
-    #[doc(hidden)]
     pub fn is_finished(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         Finished::keys(mirror, topic)
             .iter()
@@ -71,7 +68,6 @@ impl ReadModel {
     }
 
     /// The finished topics whose state records have not been removed yet.
-    #[doc(hidden)]
     pub fn winding_down(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         let finished = self.finished(mirror);
         if finished.is_empty() {
@@ -91,14 +87,12 @@ impl ReadModel {
             .collect()
     }
 
-    #[doc(hidden)]
     pub fn is_switched(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         self.note(&NoteKind::Switched.of(mirror, topic)).is_some()
     }
 
     /// The offset at which a switch moved the clients of this partition from the source to the
     /// destination. `None` if there was no switch between the topics with these `ids`.
-    #[doc(hidden)]
     pub fn switched_at(
         &self,
         mirror: &Arc<str>,
@@ -113,7 +107,6 @@ impl ReadModel {
 
     /// True if the group's committed offset is exactly the one that a switch has copied, so the
     /// group has not consumed the partition on this cluster since.
-    #[doc(hidden)]
     pub fn is_offset_of_switch(
         &self,
         mirror: &Arc<str>,

@@ -13,7 +13,6 @@ use super::model::ReadModel;
 impl ReadModel {
     /// True if the offset sync may replace this committed offset: truemirror has committed it, or
     /// it dates from before the mirror started on the topic.
-    #[doc(hidden)]
     pub fn is_own_offset(
         &self,
         mirror: &Arc<str>,
@@ -42,7 +41,6 @@ impl ReadModel {
 
     /// Returns, for each topic, the groups whose offsets must still be rewound or restored after
     /// truemirror has truncated or recreated the topic.
-    #[doc(hidden)]
     pub fn pending_offsets(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<Arc<str>>> {
         let mut pending = BTreeMap::<_, Vec<_>>::new();
         self.with_mirror_shard(mirror, |shard| {

@@ -74,7 +74,6 @@ impl Handle {
     /// them in this `generation` of truemirror's Kafka group. Rejects the writes in any other
     /// generation. A partition moves to another process only in a later generation, so the previous
     /// process can never write after its successor.
-    #[doc(hidden)]
     pub async fn write_here_as(
         &self,
         generation: Option<i32>,
@@ -112,7 +111,6 @@ impl Handle {
     /// Like [`Handle::write`], but valid only in this `generation` of the group: see
     /// [`Handle::write_here_as`].
     #[truemirror_host::boxed]
-    #[doc(hidden)]
     pub async fn write_as(
         &self,
         generation: Option<i32>,

@@ -12,7 +12,6 @@ use crate::ReadModel;
 
 impl ReadModel {
     /// The ACLs that the other mirrors reference, split into running and stopped mirrors.
-    #[doc(hidden)]
     pub fn acl_references(&self, mirror: &Arc<str>) -> AclReferences {
         let ours = self.mirror(mirror).unwrap_or_default();
         let mut references = AclReferences::default();
@@ -33,7 +32,6 @@ impl ReadModel {
 
     /// The group configs that mirrors from other sources reference. In a conflict, the running
     /// mirror with the lowest name wins.
-    #[doc(hidden)]
     pub fn group_config_references(&self, mirror: &Arc<str>) -> GroupConfigReferences {
         let mut references = GroupConfigReferences::default();
         for other in self.mirrors_of_other_sources(mirror) {
@@ -51,7 +49,6 @@ impl ReadModel {
 
     /// The quotas that other mirrors reference: one entry for each running mirror with a different
     /// source cluster.
-    #[doc(hidden)]
     pub fn quota_references(&self, mirror: &Arc<str>) -> Vec<QuotaNotes> {
         let others = self.mirrors_of_other_sources(mirror).into_iter();
         others

@@ -31,19 +31,16 @@ pub struct SourceWait {
 impl ReadModel {
     /// Returns, for each topic, why its last stop could not raise the leader epochs of all
     /// partitions ([`Note::EpochsNotRaised`]).
-    #[doc(hidden)]
     pub fn epochs_not_raised(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Arc<str>> {
         self.note_values::<kinds::EpochsNotRaised>(mirror)
     }
 
     /// Returns the `StopNote` of each stopped topic.
-    #[doc(hidden)]
     pub fn stop_notes(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, StopNote> {
         self.pick_stops(mirror, Note::value::<kinds::Stop>)
     }
 
     /// The topics whose stop has no result yet.
-    #[doc(hidden)]
     pub fn running_stops(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, StopNote> {
         self.pick_stops(mirror, |note| {
             note.value::<kinds::Stop>()
@@ -52,14 +49,12 @@ impl ReadModel {
     }
 
     /// The topics whose clients wait for their stop.
-    #[doc(hidden)]
     pub fn becoming_writable(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let topics = self.pick_topics(mirror, |record| record.is_becoming_writable().then_some(()));
         topics.into_keys().collect()
     }
 
     /// The writable topics that still have config overrides.
-    #[doc(hidden)]
     pub fn awaiting_restore(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let topics = self.pick_topics(mirror, |record| record.awaits_restore().then_some(()));
         topics.into_keys().collect()
@@ -67,7 +62,6 @@ impl ReadModel {
 
     /// Waits while a switch or failover keeps clients from writing, so that work that can wait does
     /// not slow it down. The wait is short, because a stop can be stuck.
-    #[doc(hidden)]
     pub async fn give_way_to_move(&self, mirror: &Arc<str>) {
         let are_clients_waiting = || {
             let switch = self.switch(mirror);
@@ -82,7 +76,6 @@ impl ReadModel {
     }
 
     /// The STOPPED partitions of a mirror.
-    #[doc(hidden)]
     pub fn stopped_partitions(&self, mirror: &Arc<str>) -> Vec<MirrorPartition> {
         let stopped = self.pick_partitions(mirror, |value| {
             (value.state == PartitionState::Stopped).then_some(())
@@ -106,7 +99,6 @@ impl ReadModel {
         stops
     }
 
-    #[doc(hidden)]
     pub fn source_wait(&self, mirror: &Arc<str>, topic: &Arc<str>) -> SourceWait {
         let key = NoteKind::Stop.of(mirror, topic);
         let wait = self.with_mirror_shard(mirror, |shard| {

@@ -13,7 +13,6 @@ use super::model::ReadModel;
 
 impl ReadModel {
     /// The running or the last switch of a mirror.
-    #[doc(hidden)]
     pub fn switch(&self, mirror: &Arc<str>) -> Option<Arc<SwitchValue>> {
         self.mirror(mirror)?.switch
     }
@@ -21,7 +20,6 @@ impl ReadModel {
 
 impl Handle {
     /// True if every process of this site knows the features of `release`.
-    #[doc(hidden)]
     pub fn all_run(&self, release: Release) -> bool {
         let membership = self.membership.borrow();
         !membership
@@ -33,7 +31,6 @@ impl Handle {
     /// Returns why it is not yet safe to end mirroring and make topics writable, or `None` if it
     /// is. A process of version 0.1.0 can still append afterwards, unless an epoch barrier has been
     /// written.
-    #[doc(hidden)]
     pub fn old_version_blocker(&self) -> Option<String> {
         let membership = self.membership.borrow();
         let old = membership
@@ -50,7 +47,6 @@ impl Handle {
     /// `Draft::stop_switch`. After the deadline `until`, it changes nothing and returns false. The
     /// caller's comparison of both logs is then too old, for example because the process was
     /// frozen, and must be repeated.
-    #[doc(hidden)]
     pub async fn stop_switch(
         &self,
         mirror: &Arc<str>,

@@ -58,14 +58,12 @@ pub struct MirrorIdentity {
 
 impl Handle {
     /// Registers the `Pairing` of a mirror that this process runs; `None` removes it.
-    #[doc(hidden)]
     pub fn set_pairing(&self, mirror: &str, pairing: Option<Pairing>) {
         let mut pairings = self.pairings.all();
         pairings.remove(mirror);
         pairings.extend(pairing.map(|pairing| (Arc::from(mirror), Arc::new(pairing))));
     }
 
-    #[doc(hidden)]
     pub fn pairing(&self, mirror: &str) -> Option<Arc<Pairing>> {
         self.pairings.all().get(mirror).cloned()
     }
@@ -73,7 +71,6 @@ impl Handle {
     /// Writes the state record of a mirror. If the mirror has a pair, and the configuration
     /// confirms that its source is now a different cluster, the state records of the topics that it
     /// no longer replicates are marked for removal.
-    #[doc(hidden)]
     pub async fn record_identity(
         &self,
         mirror: Arc<str>,
@@ -103,7 +100,6 @@ impl Handle {
     /// Claims topics, reads the other site's state topic, and starts each topic that may still
     /// start. Returns the topics that the mirror has started. If an error leaves a claim behind,
     /// the next call for that topic either starts it or withdraws the claim.
-    #[doc(hidden)]
     pub async fn take_turns(
         &self,
         pairing: &Pairing,
@@ -181,7 +177,6 @@ impl Handle {
     /// The plan according to the latest records of both state topics, as required before denying
     /// writes to a topic, truncating it or deleting it. Fails unless this process is the one that
     /// writes the mirror's state records.
-    #[doc(hidden)]
     pub async fn current_plan(&self, pairing: &Pairing) -> Result<Plan, TurnError> {
         if !pairing.read_to_end().await {
             return Err(TurnError::Unread);
@@ -198,7 +193,6 @@ impl Handle {
     /// Stores what the `earlier` plan has learned about the other site's commands. It first reads
     /// that site's state topic again, and keeps only the updates that a new plan confirms. So an
     /// update never rests on information that is older than the state record it changes.
-    #[doc(hidden)]
     pub async fn store_commands(&self, pairing: &Pairing, earlier: &Plan) -> Result<(), TurnError> {
         if !pairing.read_to_end().await {
             return Err(TurnError::Unread);
@@ -220,7 +214,6 @@ impl Handle {
 
     /// Ends the mirroring of topics that someone has made writable manually, and returns those that
     /// it changed. See `Draft::release_topics`.
-    #[doc(hidden)]
     pub async fn release_topics(
         &self,
         pairing: &Pairing,

@@ -26,7 +26,6 @@ const RECREATED: &str = "the topic was deleted and created again on the source, 
 const RECREATED_REMEDY: &str = "to review them and mirror the new topic, run truemirror recover";
 
 impl ReadModel {
-    #[doc(hidden)]
     pub fn unmirrored_cause(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<UnmirroredCause> {
         if self.is_finished(mirror, topic) {
             return Some(UnmirroredCause::Finished);
@@ -40,7 +39,6 @@ impl ReadModel {
 
     /// The topics that were deleted and recreated on the source, so that their copies still have
     /// the records of the earlier topic. `source` is the source's latest metadata.
-    #[doc(hidden)]
     pub fn recreated_topics(
         &self,
         mirror: &Arc<str>,
@@ -54,13 +52,11 @@ impl ReadModel {
     }
 
     /// What is known about the copies of the topics that the source has deleted.
-    #[doc(hidden)]
     pub fn kept_copies(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, KeptCopy> {
         self.note_values::<kinds::KeptCopy>(mirror)
     }
 
     /// What will happen to the old copy of a recreated topic.
-    #[doc(hidden)]
     pub fn replacement(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Outlook {
         // Until the recreation is recorded, the stored `outlook` was decided for a topic that was
         // only deleted, and does not apply.
@@ -72,7 +68,6 @@ impl ReadModel {
     }
 
     /// The text that says why a recreated topic is not being mirrored.
-    #[doc(hidden)]
     pub fn replacement_reason(&self, mirror: &Arc<str>, topic: &Arc<str>) -> String {
         let mut reason = Reason::new(Code::SourceTopicRecreated, RECREATED);
         if self.replacement(mirror, topic).awaits_operator() {
@@ -85,7 +80,6 @@ impl ReadModel {
 
     /// The partitions of the recreated topics whose old copies wait for an operator. They count as
     /// FAILED, although no process owns them.
-    #[doc(hidden)]
     pub fn unreplaced_partitions(&self, mirror: &Arc<str>) -> BTreeSet<TopicPartition> {
         let mut partitions = BTreeSet::new();
         for topic in self.unmirrored_for(mirror, UnmirroredCause::Recreated) {
@@ -102,14 +96,12 @@ impl ReadModel {
 
     /// Describes the records that were saved from the old copies of recreated topics, by the name
     /// of their rescue topic.
-    #[doc(hidden)]
     pub fn old_records(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OldRecords> {
         self.note_values::<kinds::OldRecords>(mirror)
     }
 
     /// True if this rescue topic has the records of a deleted topic. Looks at all mirrors,
     /// including deleted ones.
-    #[doc(hidden)]
     pub fn has_old_records(&self, rescue_topic: &Arc<str>) -> bool {
         let has_note = |shard: &Shard| {
             !notes_about(shard.notes(), NoteKind::OldRecords, rescue_topic).is_empty()
@@ -117,7 +109,6 @@ impl ReadModel {
         !self.shards_where(has_note).is_empty()
     }
 
-    #[doc(hidden)]
     pub fn wipe(&self, mirror: &Arc<str>) -> Option<Wipe> {
         match self.note(&NoteKind::SourceWiped.of_mirror(mirror))? {
             Note::SourceWiped(wipe) => Some(wipe),
@@ -126,7 +117,6 @@ impl ReadModel {
     }
 
     /// Like [`Self::listed_survivor`], but no topic counts while the source looks wiped.
-    #[doc(hidden)]
     pub fn survivor(
         &self,
         mirror: &Arc<str>,
@@ -141,7 +131,6 @@ impl ReadModel {
 
     /// Looks for a survivor in the `source`'s metadata. The topics that the opposite mirror
     /// (`pair`) has recorded count too.
-    #[doc(hidden)]
     pub fn listed_survivor(
         &self,
         mirror: &Arc<str>,

@@ -52,7 +52,6 @@ impl Upstream {
     }
 
     /// See [`ReadModel::snapshot`].
-    #[doc(hidden)]
     pub fn snapshot(&self) -> Self {
         let snapshot = Self::default();
         if let Some(topic) = self.0.get() {
@@ -146,7 +145,6 @@ impl Upstream {
 
     /// True if no mirror has copied records to or from the destination's topic, which may thus
     /// belong to somebody else. `here` is the state topic of the destination.
-    #[doc(hidden)]
     pub fn was_never_mirrored(
         &self,
         here: &ReadModel,

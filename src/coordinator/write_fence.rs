@@ -17,7 +17,6 @@ use super::model::ReadModel;
 
 impl ReadModel {
     /// The state records of all topics of all mirrors.
-    #[doc(hidden)]
     pub fn topics_of_all(&self) -> Vec<(Arc<str>, TopicValue)> {
         let mirrors = self.mirrors().into_keys();
         mirrors
@@ -27,14 +26,12 @@ impl ReadModel {
     }
 
     /// Returns, for each topic, the principals to which the mirror denies Read on the standby.
-    #[doc(hidden)]
     pub fn read_fences(&self, mirror: &Arc<str>) -> ReadFences {
         self.note_values::<kinds::ReadFence>(mirror)
     }
 
     /// The ACLs of the write fence and the read fence at the mirror's destination, except those that
     /// the mirror also syncs.
-    #[doc(hidden)]
     pub fn own_named_denials(&self, mirror: &Arc<str>) -> BTreeSet<AclRule> {
         let mut rules = BTreeSet::from_iter(read_denials(&self.read_fences(mirror)));
         let denied =
@@ -47,7 +44,6 @@ impl ReadModel {
 
     /// The ACLs at a source that belong to write fences and read fences.
     /// `self` is the destination's state topic, and `there` is the source's.
-    #[doc(hidden)]
     pub fn fence_rules(&self, there: Option<&Self>) -> BTreeSet<AclRule> {
         let mut rules = BTreeSet::new();
         for (topic, record) in self.topics_of_all() {
@@ -83,7 +79,6 @@ impl Earlier<'_> {
     /// That fence blocks our appends too, until our mirror takes it over by replacing it with ACLs
     /// that deny only other principals. Returns the ID of such a fence, unless the topic's state
     /// `record` shows that it has been taken over.
-    #[doc(hidden)]
     pub fn fence_to_take(&self, topic: &Arc<str>, record: &TopicValue) -> Option<i64> {
         let (there, destination) = self.there?;
         let mirrors = there.mirrors().into_iter();
@@ -96,7 +91,6 @@ impl Earlier<'_> {
     }
 
     /// True while the mirror must still take over a write fence before it can write to the topic.
-    #[doc(hidden)]
     pub fn has_write_fence(&self, topic: &Arc<str>) -> bool {
         let record = self.here.topic(self.mirror, topic).unwrap_or_default();
         is_taking_over(&record) || self.fence_to_take(topic, &record).is_some()

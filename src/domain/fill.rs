@@ -77,7 +77,6 @@ pub enum Method {
 
 impl Method {
     /// The value in the configuration.
-    #[doc(hidden)]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Append => "append",
@@ -108,13 +107,11 @@ pub enum FillStage {
 
 impl FillStage {
     /// True if only the destination's cleaner can remove the fillers.
-    #[doc(hidden)]
     pub const fn needs_cleaner(self) -> bool {
         matches!(self, Self::Filling | Self::Closing | Self::Cleaning)
     }
 
     /// The number that stands for this stage in the state topic and in truemirror's own API.
-    #[doc(hidden)]
     pub const fn number(self) -> i8 {
         match self {
             Self::None => 0,
@@ -127,7 +124,6 @@ impl FillStage {
 
     /// An unknown stage from a newer version reads as `Cleaning`, which ends only when no replica
     /// has a filler.
-    #[doc(hidden)]
     pub const fn from_number(number: i8) -> Self {
         match number {
             0 => Self::None,

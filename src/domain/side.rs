@@ -13,10 +13,8 @@ pub enum Side {
 }
 
 impl Side {
-    #[doc(hidden)]
     pub const BOTH: [Self; 2] = [Self::Source, Self::Destination];
 
-    #[doc(hidden)]
     #[must_use]
     pub const fn other(self) -> Self {
         match self {

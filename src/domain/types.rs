@@ -101,19 +101,16 @@ impl TopicId {
     /// Returns true if a topic that was recorded with this id can be the one that has the id
     /// `listed` in current metadata. A zero id matches any, because an upgrade of the cluster gives
     /// existing topics their first ids.
-    #[doc(hidden)]
     pub fn may_have_become(self, listed: Self) -> bool {
         self.is_zero() || self == listed
     }
 
     /// False only if the ids prove that these are two topics.
-    #[doc(hidden)]
     pub fn may_be(self, other: Self) -> bool {
         self.may_have_become(other) || other.is_zero()
     }
 
     /// True if `listed` is the first id of a topic that was recorded without one.
-    #[doc(hidden)]
     pub fn lacks(self, listed: Self) -> bool {
         self.is_zero() && !listed.is_zero()
     }
@@ -160,7 +157,6 @@ impl TopicPartition {
     }
 
     /// Like [`TopicPartition::new`], without a copy of the name.
-    #[doc(hidden)]
     pub fn of(topic: &Arc<str>, partition: i32) -> Self {
         let topic = Arc::clone(topic);
         Self { topic, partition }
@@ -263,14 +259,12 @@ impl BatchHeader {
 
     /// Returns true if the batch can be merged with its neighbours: each of its offsets has a data
     /// record with its own timestamp. Only such records can move into another batch.
-    #[doc(hidden)]
     pub fn is_joinable(&self) -> bool {
         i64::from(self.record_count) == i64::from(self.last_offset_delta) + 1
             && !self.has(Self::LOG_APPEND_TIME | Self::CONTROL)
     }
 
     /// The number of the codec.
-    #[doc(hidden)]
     pub fn codec_number(&self) -> i16 {
         self.attributes & Self::CODEC_MASK
     }

@@ -347,7 +347,6 @@ table::table! {
         labels: &[],
     }
 
-    #[doc(hidden)]
     pub config_restart_required: IntGauge {
         name: "truemirror_config_restart_required",
         help: "1 if a changed setting takes effect only after a restart of the process, otherwise \
@@ -381,35 +380,30 @@ table::table! {
         labels: &["state"],
     }
 
-    #[doc(hidden)]
     pub state_topic_unwritable: IntGauge {
         name: "truemirror_state_topic_unwritable",
         help: "1 if the state topic is not writable, so that a stop or a switch would fail.",
         labels: &[],
     }
 
-    #[doc(hidden)]
     pub findings: IntGaugeVec {
         name: "truemirror_readiness_findings",
         help: "Switch blockers and required actions, as shown by truemirror status.",
         labels: &["mirror", "source", "destination", "severity", "code"],
     }
 
-    #[doc(hidden)]
     pub loss_min_records: GaugeVec {
         name: "truemirror_loss_min_records",
         help: "Lower bound of the records that a failover would lose, as status shows it.",
         labels: &["mirror", "source", "destination"],
     }
 
-    #[doc(hidden)]
     pub loss_max_records: GaugeVec {
         name: "truemirror_loss_max_records",
         help: "Upper bound of the records that a failover would lose; +Inf if it is unknown.",
         labels: &["mirror", "source", "destination"],
     }
 
-    #[doc(hidden)]
     pub loss_max_seconds: GaugeVec {
         name: "truemirror_loss_max_seconds",
         help: "Upper bound of the time window whose records a failover would lose; +Inf if it is \

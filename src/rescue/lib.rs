@@ -181,7 +181,6 @@ impl Rescue {
 
     /// Saves records without consulting the source, which has deleted the topic.
     #[must_use]
-    #[doc(hidden)]
     pub fn without_original(self) -> Self {
         Self {
             has_original: false,
@@ -190,7 +189,6 @@ impl Rescue {
     }
 
     /// Creates a rescue that only counts the records that it would save, and writes nothing.
-    #[doc(hidden)]
     pub fn counting(parts: RescueParts) -> Self {
         Self {
             write_cluster: None,
@@ -265,7 +263,6 @@ impl Rescue {
     }
 
     /// Like [`Rescue::save_partition`], for the records that `pick` selects.
-    #[doc(hidden)]
     pub async fn save_picked(
         &self,
         index: i32,
@@ -280,7 +277,6 @@ impl Rescue {
     /// Saves the records at these `offsets` as long as they fit into the byte budget `room`, and
     /// subtracts their size from it. Several partitions can share the budget. Returns the offset up
     /// to which this partition is saved.
-    #[doc(hidden)]
     pub async fn save_within(
         &self,
         index: i32,
@@ -310,7 +306,6 @@ impl Rescue {
     /// Like [`Rescue::save_partition`], for each partition and first offset in `starts`. Saves
     /// several partitions at a time, because the writer of each one first waits half a second, so
     /// that any request still in flight from an earlier process can land.
-    #[doc(hidden)]
     pub async fn save_partitions(&self, starts: Vec<(i32, i64)>) -> Result<u64, RescueError> {
         let saves = stream::iter(starts).map(|(index, from)| self.save_partition(index, from));
         let counts: Vec<u64> = saves

@@ -70,7 +70,6 @@ impl ConnectionLimit {
     }
 
     /// Like [`Self::take`], for a connection that is idle until its first request.
-    #[doc(hidden)]
     pub fn take_idle(
         &self,
         address: IpAddr,
@@ -154,7 +153,6 @@ pub struct ConnectionPermit {
 impl ConnectionPermit {
     /// Notes whether the connection has no request in progress. Only an idle connection can be
     /// evicted.
-    #[doc(hidden)]
     pub fn set_idle(&self, is_idle: bool) {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         let now = taken.tick();

@@ -70,14 +70,12 @@ impl TlsClient {
     }
 
     /// Returns why the certificate files cannot be used, if they cannot. Uses blocking file I/O.
-    #[doc(hidden)]
     pub fn fault(&self) -> Option<FileError> {
         self.config.read().err()
     }
 
     /// The subject of our certificate as a broker names it; `None` if there is no certificate, or
     /// it cannot be read.
-    #[doc(hidden)]
     pub fn subject(&self) -> Option<String> {
         let config = self.config.last().or_else(|| self.config.read().ok())?;
         let identity = config.client_auth_cert_resolver.resolve(&[], &[])?;

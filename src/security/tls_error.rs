@@ -90,7 +90,6 @@ impl TlsError {
     /// True if trusting the certificate's CA could fix the error, because the certificate is for
     /// this host and has not expired. The `Certificate` variant is public API and has only a text
     /// field, so this checks how the text begins.
-    #[doc(hidden)]
     pub fn may_be_untrusted_ca(&self) -> bool {
         let Self::Certificate { why } = self else {
             return false;

@@ -243,7 +243,6 @@ impl Users {
         self.0.len()
     }
 
-    #[doc(hidden)]
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }

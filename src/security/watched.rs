@@ -25,7 +25,6 @@ impl FileError {
         Self::of(chain(error).to_string())
     }
 
-    #[doc(hidden)]
     pub fn of(message: impl Into<Arc<str>>) -> Self {
         Self {
             message: message.into(),

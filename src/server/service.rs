@@ -40,7 +40,6 @@ macro_rules! services {
 
             $(
                 /// A truemirror extension, which other implementations need not support.
-                #[doc(hidden)]
                 fn $optional(
                     &self,
                     _: $optional_request,

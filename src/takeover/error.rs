@@ -43,7 +43,6 @@ impl TakeoverError {
     }
 
     /// True if another process has the broker id.
-    #[doc(hidden)]
     pub fn is_busy(&self) -> bool {
         matches!(self, Self::Passing(text) if reason_text::decode(text).is(Code::BrokerIdBusy))
     }

@@ -28,7 +28,6 @@ pub enum StdinError {
     #[error("the line is not UTF-8")]
     NotText,
     /// The prompt cannot be shown.
-    #[doc(hidden)]
     #[error("cannot write the prompt to standard error: {0}")]
     Prompt(#[source] io::Error),
 }

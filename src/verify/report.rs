@@ -79,7 +79,6 @@ pub struct PartitionReport {
 }
 
 impl PartitionReport {
-    #[doc(hidden)]
     pub fn new(tp: &TopicPartition, outcome: Outcome) -> Self {
         Self {
             topic: Arc::clone(&tp.topic),

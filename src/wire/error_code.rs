@@ -54,7 +54,6 @@ impl ErrorCode {
 
     /// True if the error is about one config or its value, so that the broker may accept the
     /// others.
-    #[doc(hidden)]
     pub fn is_config_error(self) -> bool {
         matches!(
             self,
@@ -64,7 +63,6 @@ impl ErrorCode {
 
     /// True if the broker does not coordinate the group now: the coordinator is elsewhere, moves,
     /// or still loads its state.
-    #[doc(hidden)]
     pub fn is_coordinator_error(self) -> bool {
         matches!(
             self,

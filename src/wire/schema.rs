@@ -102,17 +102,14 @@ pub trait Request: Message {
 
     /// A clone for the source cluster, with the mirror's topic prefix removed from all topic names.
     /// `None` if no name has to change.
-    #[doc(hidden)]
     fn without_prefix(&self, _prefix: &TopicPrefix) -> Option<Self> {
         None
     }
 
     /// Adds the mirror's topic prefix to the topic names in a response from the source.
-    #[doc(hidden)]
     fn add_prefix(_response: &mut Self::Response, _prefix: &TopicPrefix) {}
 
     /// True if the response tells where logs start.
-    #[doc(hidden)]
     fn asks_for_log_starts(&self) -> bool {
         false
     }
@@ -120,7 +117,6 @@ pub trait Request: Message {
     /// Raises each log start offset in a response from the source to `first_offset`, where
     /// mirroring of that partition starts. Older records that the mirror skips then appear not to
     /// exist.
-    #[doc(hidden)]
     fn raise_log_starts(
         _response: &mut Self::Response,
         _first_offset: &dyn Fn(&TopicPartition) -> i64,

@@ -76,7 +76,6 @@ fn duration(millis: i64) -> Duration {
 }
 
 impl SwitchOptionsFields {
-    #[doc(hidden)]
     pub fn of(options: &SwitchOptions) -> Self {
         Self {
             names: options.names.clone(),
@@ -87,7 +86,6 @@ impl SwitchOptionsFields {
         }
     }
 
-    #[doc(hidden)]
     pub fn into_options(self) -> SwitchOptions {
         SwitchOptions {
             names: self.names,
@@ -100,7 +98,6 @@ impl SwitchOptionsFields {
 }
 
 impl SwitchFields {
-    #[doc(hidden)]
     pub fn of(value: Option<&SwitchValue>) -> Self {
         value.map_or_else(Self::default, |value| Self {
             id: value.id,
@@ -115,7 +112,6 @@ impl SwitchFields {
     }
 
     /// Returns `None` if there was no switch, or if only a later version knows its step.
-    #[doc(hidden)]
     pub fn into_value(self) -> Option<SwitchValue> {
         let step = *SwitchStep::ALL.get(usize::try_from(self.step).ok()?)?;
         let value = SwitchValue {

@@ -1,5 +1,5 @@
-//! Tests of the repository's own files: coding rules, the released Rust API, documentation and
-//! packaging. They start no mirror.
+//! Tests of the repository's own files: coding rules, documentation and packaging. They start no
+//! mirror.
 
 #![cfg(test)]
 #![allow(
@@ -15,6 +15,5 @@
 
 mod docs;
 mod packaging;
-mod released_api;
 mod tidy;
 mod workspace;

@@ -134,7 +134,6 @@ pub enum OperateError {
         source: ConnectError,
     },
     /// The listener requires a password, and the command has none.
-    #[doc(hidden)]
     #[error(
         "truemirror at {0} requires credentials\n\
          Nothing was changed. Provide a username and password, or the certificate of a user, with \
@@ -193,15 +192,12 @@ pub enum OperateError {
     #[error("a failover could lose more than your limit allows ({0})")]
     AboveLimit(String),
     /// The command line does not identify one mirror.
-    #[doc(hidden)]
     #[error("{0}")]
     Choice(String),
     /// The command must run on another host, or for the mirror in the opposite direction.
-    #[doc(hidden)]
     #[error("{0}")]
     Elsewhere(String),
     /// The listener of the configuration file belongs to a process that mirrors other clusters.
-    #[doc(hidden)]
     #[error(
         "the truemirror process at {0} mirrors other clusters than this configuration file\n\
          Nothing was changed. Give each deployment its own listener.bind, and start this one: \

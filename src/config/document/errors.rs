@@ -45,7 +45,6 @@ impl fmt::Display for ConfigErrors {
 
 impl ConfigErrors {
     /// A single error that concerns the whole file.
-    #[doc(hidden)]
     pub fn whole_file(file: &str, message: String) -> Self {
         Self {
             faults: vec![ConfigError {

@@ -125,7 +125,6 @@ impl ReadModel {
     }
 
     /// A snapshot of the current content, which later records do not change.
-    #[doc(hidden)]
     pub fn snapshot(&self) -> Self {
         let snapshot = Self::with_prefix(&self.prefix);
         snapshot.write().clone_from(&self.read());
@@ -134,7 +133,6 @@ impl ReadModel {
 
     /// A state topic with one partition that has these records.
     #[cfg(feature = "testing")]
-    #[doc(hidden)]
     pub fn from_records(records: Vec<ShardRecord>) -> Self {
         let model = Self::default();
         model.begin(1);
@@ -160,7 +158,6 @@ impl ReadModel {
 
     /// The first offset of a destination partition if mirroring skipped its older records
     /// (`mirror.topics.start`), according to the note of any mirror; otherwise 0.
-    #[doc(hidden)]
     pub fn first_offset(&self, name: &TopicPartition, ids: BySide<TopicId>) -> i64 {
         let shards = self.read();
         let notes = shards.iter().flat_map(|followed| {
@@ -246,13 +243,11 @@ impl ReadModel {
         Some(read(shard_at(&shards, index)?.shown()))
     }
 
-    #[doc(hidden)]
     pub fn note(&self, key: &NoteKey) -> Option<Note> {
         self.with_mirror_shard(&key.mirror, |shard| shard.notes().get(key).cloned())?
     }
 
     /// The topics of a mirror that have a note of this kind.
-    #[doc(hidden)]
     pub fn noted_topics(&self, kind: NoteKind, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         self.pick_notes(kind, mirror, |_| Some(&()))
             .into_keys()
@@ -260,7 +255,6 @@ impl ReadModel {
     }
 
     /// The values of the notes of one kind, by topic.
-    #[doc(hidden)]
     pub fn note_values<Kind: NoteType>(
         &self,
         mirror: &Arc<str>,
@@ -283,7 +277,6 @@ impl ReadModel {
             .collect()
     }
 
-    #[doc(hidden)]
     pub fn finished(&self, mirror: &Arc<str>) -> Finished {
         Finished {
             topics: self.note_values::<kinds::Finished>(mirror),
@@ -295,7 +288,6 @@ impl ReadModel {
 
     /// For a stopped topic, the number of offsets that the source had when mirroring began, and
     /// that never reached the destination.
-    #[doc(hidden)]
     pub fn never_copied(&self, mirror: &Arc<str>, topic: &Arc<str>) -> i64 {
         let Some(Note::FirstEnds(first_ends)) = self.note(&NoteKind::FirstEnds.of(mirror, topic))
         else {
@@ -371,7 +363,6 @@ impl ReadModel {
     }
 
     /// Returns when the model [is loaded](Self::is_loaded). Cancel safe.
-    #[doc(hidden)]
     pub async fn until_loaded(&self) {
         let mut changes = self.watch();
         while !self.is_loaded() && changes.changed().await.is_ok() {}
@@ -453,7 +444,6 @@ impl ReadModel {
     }
 
     /// The topics that a mirror of this name had stopped before it was deleted.
-    #[doc(hidden)]
     pub fn topics_of_deleted_mirror(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let shards = self.read();
         let records = shards.iter().flat_map(|followed| followed.shown().iter());
@@ -532,7 +522,6 @@ impl ReadModel {
     }
 
     /// The mirrors that copy a topic from this cluster.
-    #[doc(hidden)]
     pub fn mirrors_from(&self, cluster_id: &Arc<str>, topic: &Arc<str>) -> Vec<Arc<str>> {
         let mut mirrors = self.mirrors();
         mirrors.retain(|name, mirror| {
@@ -545,13 +534,11 @@ impl ReadModel {
     }
 
     /// The notes about the topics that are no longer mirrored.
-    #[doc(hidden)]
     pub fn unmirrored(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Unmirrored> {
         self.note_values::<kinds::Unmirrored>(mirror)
     }
 
     /// The topics that are no longer mirrored for this cause.
-    #[doc(hidden)]
     pub fn unmirrored_for(&self, mirror: &Arc<str>, cause: UnmirroredCause) -> BTreeSet<Arc<str>> {
         let notes = self.unmirrored(mirror).into_iter();
         notes
@@ -562,7 +549,6 @@ impl ReadModel {
 
     /// The topics that the source has deleted or recreated, or that the configuration no longer
     /// selects. `topics` and `partitions_of` leave them out.
-    #[doc(hidden)]
     pub fn hidden_topics(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         let notes = self.unmirrored(mirror).into_iter();
         notes
@@ -578,14 +564,12 @@ impl ReadModel {
 
     /// Like [`Self::topics`], but includes the [hidden topics](Self::hidden_topics), whose
     /// destination topics still have the mirror's config overrides and ACLs.
-    #[doc(hidden)]
     pub fn all_topics(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
         self.pick_all_topics(mirror, |topic| Some(topic.clone()))
     }
 
     /// Extracts a part of each topic record that has it. Cloning all records would be too slow for
     /// a job that runs after every change.
-    #[doc(hidden)]
     pub fn pick_topics<T>(
         &self,
         mirror: &Arc<str>,
@@ -599,7 +583,6 @@ impl ReadModel {
     }
 
     /// Like [`Self::pick_topics`], for [all topics](Self::all_topics).
-    #[doc(hidden)]
     pub fn pick_all_topics<T>(
         &self,
         mirror: &Arc<str>,
@@ -615,7 +598,6 @@ impl ReadModel {
     }
 
     /// The topics of a mirror that are mirrored or paused.
-    #[doc(hidden)]
     pub fn unstopped_topics(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         let topics = self.pick_topics(mirror, |topic| {
             (topic.desired != DesiredState::Stopped).then_some(())
@@ -624,7 +606,6 @@ impl ReadModel {
     }
 
     /// True if the mirror has topics, and all of them are stopped.
-    #[doc(hidden)]
     pub fn are_all_stopped(&self, mirror: &Arc<str>) -> bool {
         let has_finished_here = self
             .finished(mirror)
@@ -654,7 +635,6 @@ impl ReadModel {
 
     /// A mirror's state records about consumer groups, in key order, up to the first key for which
     /// `fits` is false.
-    #[doc(hidden)]
     pub fn group_records(
         &self,
         mirror: &Arc<str>,
@@ -674,7 +654,6 @@ impl ReadModel {
     /// Returns the topics whose configs must change because of a fill. Each topic needs either the
     /// configs for the returned stage of the fill, or its usual configs back. A stopped topic is
     /// not listed for the latter, because stopping it restores them.
-    #[doc(hidden)]
     pub fn filled_topics(
         &self,
         mirror: &Arc<str>,
@@ -717,7 +696,6 @@ impl ReadModel {
     }
 
     /// Like [`Self::pick_topics`], for the states of partitions.
-    #[doc(hidden)]
     pub fn pick_partitions<T>(
         &self,
         mirror: &Arc<str>,

@@ -17,7 +17,6 @@ use super::ReadModel;
 impl ReadModel {
     /// The log start offset that a partition had when clients moved to this cluster, if a mirror
     /// has noted it for the topic with this ID.
-    #[doc(hidden)]
     pub fn active_from(&self, name: &TopicPartition, topic_id: TopicId) -> Option<i64> {
         let shards = self.read();
         let notes = shards.iter().flat_map(|followed| {
@@ -34,20 +33,17 @@ impl ReadModel {
 
     /// Returns, for each topic, the source's end offsets when mirroring began
     /// ([`Note::FirstEnds`]).
-    #[doc(hidden)]
     pub fn first_ends(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, OffsetsByPartition> {
         self.note_values::<kinds::FirstEnds>(mirror)
     }
 
     /// Returns, for each topic whose older records were skipped, where mirroring began
     /// ([`Note::LateStart`]).
-    #[doc(hidden)]
     pub fn late_starts(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, LateStart> {
         self.note_values::<kinds::LateStart>(mirror)
     }
 
     /// The persistent differences between the mirror's two clusters ([`Note::Differences`]).
-    #[doc(hidden)]
     pub fn differences(&self, mirror: &Arc<str>) -> NotedDifferences {
         match self.note(&NoteKind::Differences.of_mirror(mirror)) {
             Some(Note::Differences(noted)) => noted,
@@ -56,7 +52,6 @@ impl ReadModel {
     }
 
     /// True if an operator has dismissed the warning about this rescue topic, in any mirror.
-    #[doc(hidden)]
     pub fn is_acknowledged(&self, rescue_topic: &Arc<str>) -> bool {
         let mut mirrors = self.mirrors().into_keys();
         mirrors.any(|mirror| {
@@ -67,7 +62,6 @@ impl ReadModel {
 
     /// The progress of saving records to this rescue topic before their repair was approved
     /// ([`Note::EarlyRescue`]). Looks at all mirrors, including deleted ones.
-    #[doc(hidden)]
     pub fn early_rescue(&self, rescue_topic: &Arc<str>) -> Option<EarlyRescue> {
         let shards = self.read();
         let mut notes = shards.iter().flat_map(|followed| {
@@ -83,7 +77,6 @@ impl ReadModel {
 
     /// Returns, for each partition, where mirroring ended in the failover that left the records of
     /// this rescue topic behind ([`Note::FailoverOffsets`]). Looks at all mirrors.
-    #[doc(hidden)]
     pub fn failover_offsets(&self, rescue_topic: &Arc<str>) -> Option<OffsetsByPartition> {
         let mut mirrors = self.mirrors().into_keys();
         mirrors.find_map(|mirror| {
@@ -95,7 +88,6 @@ impl ReadModel {
     }
 
     /// The topics whose `retention.bytes` a stop has raised.
-    #[doc(hidden)]
     pub fn raised_limits(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, RaisedLimit> {
         self.pick_notes(NoteKind::LimitRaised, mirror, |note| {
             note.value::<kinds::LimitRaised>()?.size.as_ref()
@@ -103,7 +95,6 @@ impl ReadModel {
     }
 
     /// The topics whose `retention.ms` a stop has left unlimited.
-    #[doc(hidden)]
     pub fn suspended_limits(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, SuspendedLimit> {
         self.pick_notes(NoteKind::LimitRaised, mirror, |note| {
             note.value::<kinds::LimitRaised>()?.time.as_ref()
@@ -111,7 +102,6 @@ impl ReadModel {
     }
 
     /// The client quotas that a mirror has found on its source. Other mirrors must not undo them.
-    #[doc(hidden)]
     pub fn quota_notes(&self, mirror: &Arc<str>) -> QuotaNotes {
         self.note_values::<kinds::Quota>(mirror)
     }

@@ -21,7 +21,6 @@ impl ReadModel {
     /// `stop --all` has stopped its topics, and the new topic matches the same include pattern as
     /// one of them. A topic that only another pattern selects may start, since it is the next stage
     /// of a migration.
-    #[doc(hidden)]
     pub fn defers_new_topic(
         &self,
         mirror: &Arc<str>,
@@ -42,7 +41,6 @@ impl ReadModel {
 
     /// Which mirrors have or had this topic, according to this state topic. The caller adds the
     /// facts that it has from elsewhere.
-    #[doc(hidden)]
     pub fn topic_usage(&self, mirror: &Arc<str>, topic: &Arc<str>) -> TopicUsage {
         let tenure_of = |mirror: &Arc<str>| {
             let recorded = self.topic(mirror, topic).as_ref().map(MirrorTopicState::of);

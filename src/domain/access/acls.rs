@@ -141,7 +141,6 @@ impl AclRule {
     }
 
     /// Those of `topics` that the ACL applies to.
-    #[doc(hidden)]
     pub fn covered_topics<'t>(
         &self,
         topics: &'t BTreeSet<Arc<str>>,

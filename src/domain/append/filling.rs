@@ -77,7 +77,6 @@ impl AppendMachine {
     /// Checks that the log ends at the cursor and is replicated, and reports the cursor as
     /// acknowledged. Writes nothing. If the log ends elsewhere, the machine resumes. Returns `None`
     /// if a batch is in flight, or the machine is not ready.
-    #[doc(hidden)]
     pub fn check_end(&mut self) -> Effect {
         if self.phase != AppendPhase::Ready || !self.in_flight.is_empty() {
             return Effect::None;
@@ -96,7 +95,6 @@ impl AppendMachine {
     /// Moves the cursor past a control record that the caller has written under another producer
     /// id, while no batch was in flight. If the log ends elsewhere, the response to the next batch
     /// shows it.
-    #[doc(hidden)]
     pub fn skip_control_record(&mut self) -> Effect {
         let end_offset = self.cursor.saturating_add(1);
         self.replicated_end = end_offset;

@@ -232,7 +232,6 @@ impl AppendMachine {
     }
 
     /// The epoch of our producer that the leader knows; 0 if it does not know the producer.
-    #[doc(hidden)]
     pub fn producer_epoch(&self) -> ProducerEpoch {
         self.epoch
     }
@@ -244,7 +243,6 @@ impl AppendMachine {
 
     /// Like [`AppendMachine::cursor`], but also returns the offset while the machine fills a hole
     /// or checks the log.
-    #[doc(hidden)]
     pub fn position(&self) -> Option<i64> {
         self.is_positioned().then_some(self.cursor)
     }
@@ -317,14 +315,12 @@ impl AppendMachine {
 
     /// True if the broker knows our producer and will not expire it soon. It then rejects every
     /// batch that is out of sequence.
-    #[doc(hidden)]
     pub fn is_producer_known(&self, now_ms: i64) -> bool {
         self.broker_knows_producer && !self.is_old(self.last_timestamp, now_ms)
     }
 
     /// True if the next batch is sent alone and follows an append of this machine. The broker
     /// rejects it if another process has appended since.
-    #[doc(hidden)]
     pub fn continues_own_append(&self, now_ms: i64) -> bool {
         self.is_sequence_confirmed && self.in_flight.is_empty() && self.is_producer_known(now_ms)
     }
@@ -386,7 +382,6 @@ impl AppendMachine {
 
     /// Like [`AppendMachine::append`], but the batch is sent with acks=all. A hole that follows it
     /// can then be filled without checking the log.
-    #[doc(hidden)]
     pub fn append_replicated(&mut self, batch: &Span, now_ms: i64) -> Result<Send, Effect> {
         let send = self.append(batch, now_ms)?;
         if let Some(sent) = self.in_flight.back_mut() {
@@ -402,7 +397,6 @@ impl AppendMachine {
     /// Call this before DeleteRecords advances the log start offset. Returns the offset to delete
     /// up to. That is `new_start`, or less if needed to keep a replicated batch before the batches
     /// above the high watermark.
-    #[doc(hidden)]
     pub fn raise_start(&mut self, new_start: i64, high_watermark: i64) -> i64 {
         // Keep the last batch below the high watermark. If an election truncates the batches above
         // it, the broker then still knows our producer.
@@ -484,7 +478,6 @@ impl AppendMachine {
     }
 
     /// Makes the next request wait until the log is replicated.
-    #[doc(hidden)]
     pub fn close_overlap(&mut self) {
         if let Some(overlap) = &mut self.overlap {
             overlap.is_closed = true;

@@ -35,7 +35,6 @@ pub enum OverlappedFill {
 impl AppendMachine {
     /// Like [`AppendMachine::fill`], but does not wait for the followers if the limits allow it.
     /// `leader_epoch` is the epoch of the broker that receives the request.
-    #[doc(hidden)]
     pub fn fill_overlapped(&mut self, hole_end: i64, leader_epoch: LeaderEpoch) -> Effect {
         let count = hole_end.saturating_sub(self.cursor);
         let is_ready =
@@ -68,13 +67,11 @@ impl AppendMachine {
     /// True from the first overlapped request until the log is replicated, or until an error makes
     /// the machine reread the log. Meanwhile the caller answers [`Effect::SendFillers`] with
     /// [`Self::fillers_decided`].
-    #[doc(hidden)]
     pub fn is_overlapping(&self) -> bool {
         self.overlap.is_some()
     }
 
     /// The only leader epoch to which an overlapped request may be sent; `None` if there is none.
-    #[doc(hidden)]
     pub fn overlap_epoch(&self) -> Option<LeaderEpoch> {
         let overlap = self.overlap.filter(|overlap| !overlap.is_closed)?;
         Some(overlap.leader_epoch)
@@ -82,7 +79,6 @@ impl AppendMachine {
 
     /// The offsets at which a pending overlapped request may be misplaced. After an error, only a
     /// comparison with the source can confirm them.
-    #[doc(hidden)]
     pub fn unconfirmed(&self) -> Option<UnconfirmedOffsets> {
         Some(UnconfirmedOffsets {
             first_offset: self.replicated_end,
@@ -91,7 +87,6 @@ impl AppendMachine {
     }
 
     /// Handles the outcome of overlapped fillers: continues if the log ends where the hole does.
-    #[doc(hidden)]
     pub fn fillers_decided(&mut self, outcome: OverlappedFill) -> Effect {
         let AppendPhase::Filling {
             hole_end,
@@ -128,7 +123,6 @@ impl AppendMachine {
 
     /// Handles the response to overlapped fillers, which the log end has already confirmed at these
     /// `offsets`.
-    #[doc(hidden)]
     pub fn fillers_answered(&mut self, offsets: Range<i64>, response: FillResponse) {
         // A request with several fillers can report success although some are not replicated. So
         // only the success of a single filler proves replication.
@@ -143,7 +137,6 @@ impl AppendMachine {
     /// False if the log that is being compared with the source cannot contain overlapped requests.
     /// They are only sent after a filler has raised the producer epoch, so a producer at epoch 0
     /// has sent none.
-    #[doc(hidden)]
     pub fn may_have_overlapped(&self) -> bool {
         matches!(
             self.phase,

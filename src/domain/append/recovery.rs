@@ -42,7 +42,6 @@ impl AppendMachine {
 
     /// If the machine waits for the log end to stop moving, and `end` shows that it has moved
     /// again, returns the first new offset. Must be called before [`Self::end_read`].
-    #[doc(hidden)]
     pub fn grown_from(&self, end: &EndRead) -> Option<i64> {
         match self.phase {
             AppendPhase::Settling { last_end, .. } => {
@@ -55,7 +54,6 @@ impl AppendMachine {
     /// Called if a client has written the record at [`Self::grown_from`]. The log end may then
     /// never stop moving, so the machine goes on to the comparison. Late requests no longer matter,
     /// because the comparison includes that record, and so fails the partition.
-    #[doc(hidden)]
     pub fn client_wrote(&mut self) -> Effect {
         if matches!(self.phase, AppendPhase::Settling { .. }) {
             self.may_have_late_requests = false;

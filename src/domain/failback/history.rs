@@ -108,14 +108,12 @@ impl CommonRecords {
     /// to have copied `offset`. If the source has no record at that offset, this does not prove
     /// that it once had the destination's record. Its log cleaner may have removed a different one:
     /// the control record of this stop, a record of its clients, or one of a copy that differed.
-    #[doc(hidden)]
     pub fn is_after_reverse_stop(self, offset: i64) -> bool {
         self.reverse_stop().is_some_and(|end| offset >= end)
     }
 
     /// The end of the copied records, if the newest turn copied the destination to the source and
     /// was stopped.
-    #[doc(hidden)]
     pub fn reverse_stop(self) -> Option<i64> {
         let is_stopped = self.fact?.history.log_end.is_some();
         (self.from_destination && is_stopped).then_some(self.below)

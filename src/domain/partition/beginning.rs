@@ -75,7 +75,6 @@ impl<T: TimePoint> State<T> {
     /// Like [`State::beginning`], for a gap that is handled the same way as a lead-in: it is filled
     /// with empty records, and then everything up to its end is deleted. The state topic says when
     /// this was chosen, which happens only if no group reads the records before the gap.
-    #[doc(hidden)]
     pub fn beginning_in_gap(&self, cursor: i64, logs: &Logs) -> Beginning {
         let mut state = self.clone();
         if let Self::Aligning { unread, .. } = &mut state {

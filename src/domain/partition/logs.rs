@@ -57,7 +57,6 @@ impl Logs {
 
     /// True if [`Logs::found_start`] would fail. The caller must then reread the source's log start
     /// offset first, because it may have advanced since the source's last response.
-    #[doc(hidden)]
     pub fn seems_deleted_by_others(&self, start: i64) -> bool {
         let mut logs = *self;
         logs.found_start(start).is_err()

@@ -141,18 +141,15 @@ impl Reading {
 
     /// Like [`Self::block`], with a reason that has a code. It is a separate method because the
     /// signature of `block`, which takes a `String`, is part of a published release.
-    #[doc(hidden)]
     pub fn block_for(&mut self, kind: &'static str, reason: Reason) {
         let reason = Box::new(reason);
         self.problem = Problem::Batch { kind, reason };
     }
 
-    #[doc(hidden)]
     pub fn found_fillers(&mut self) {
         self.problem = Problem::Fillers;
     }
 
-    #[doc(hidden)]
     pub fn is_at_fillers(&self) -> bool {
         self.problem == Problem::Fillers
     }
@@ -166,7 +163,6 @@ impl Reading {
 
     /// If the batch at this offset cannot be copied, returns the kind of the failure and the whole
     /// reason.
-    #[doc(hidden)]
     pub fn blockage(&self) -> Option<(&'static str, &Reason)> {
         match &self.problem {
             Problem::Batch { kind, reason } => Some((kind, reason)),

@@ -350,7 +350,6 @@ impl<T: TimePoint> Stop<T> {
     /// Called when the `AppendMachine` has nothing left to do, and the log ends at `end`. If that
     /// is where the barrier would have gone, none was needed, and the machine has only checked the
     /// log. The stop then goes on as well.
-    #[doc(hidden)]
     pub fn checked(&mut self, end: i64) {
         if *self == (Self::Fence { offset: Some(end) }) {
             *self = Self::Replicate { end };

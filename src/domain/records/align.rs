@@ -215,7 +215,6 @@ const REMOVED_AGAIN_WITHIN: Duration = Duration::from_secs(60);
 
 impl AlignFailure {
     /// Converts the failure into a `Reason` with the matching code.
-    #[doc(hidden)]
     pub fn reason(&self) -> Reason {
         let code = match self {
             Self::NothingInCommon { .. } | Self::NotCopied { .. } | Self::TooManyKeys => {

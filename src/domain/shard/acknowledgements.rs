@@ -11,7 +11,6 @@ use crate::topics::rescue::is_rescue_topic;
 impl Draft<'_> {
     /// Dismisses the warnings about a topic or a rescue topic. Only the warnings are cleared: no
     /// client record and no ACL is removed.
-    #[doc(hidden)]
     pub fn acknowledge(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.acknowledge_late_writes(mirror, topic);
         self.acknowledge_missing_records(mirror, topic);
@@ -30,7 +29,6 @@ impl Draft<'_> {
     /// Marks the topics whose mirroring this mirror has stopped as ended, so that their state
     /// records are removed. This is done when the source cluster was rebuilt: the ACLs that denied
     /// writes to these topics there disappeared with the old cluster.
-    #[doc(hidden)]
     pub fn end_stopped_topics(&mut self, mirror: &Arc<str>) {
         for (topic, record) in &self.all_topics(mirror) {
             if !record.is_unfinished() {

@@ -13,7 +13,6 @@ impl Draft<'_> {
     /// Adds the log start offsets of a topic to the pending changes of the state topic. Does
     /// nothing unless mirroring of the topic is stopped, and stores them only once each time that
     /// it is stopped.
-    #[doc(hidden)]
     pub fn note_active_from(
         &mut self,
         mirror: &Arc<str>,

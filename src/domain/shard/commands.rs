@@ -9,7 +9,6 @@ use crate::failback::planner::Update;
 use crate::state_topic::commands::{Commands, CommandsKey, Scope};
 
 impl Shard {
-    #[doc(hidden)]
     pub fn commands(&self) -> &BTreeMap<CommandsKey, Commands> {
         &self.commands
     }
@@ -45,7 +44,6 @@ impl Draft<'_> {
 
     /// Notes in the topic's command record that the config overrides of a mirrored topic were
     /// applied in this turn, unless mirroring of the topic has been stopped meanwhile.
-    #[doc(hidden)]
     pub fn note_held(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         let Some(record) = self.topic(mirror, topic).filter(|record| record.is_held()) else {
             return;
@@ -66,7 +64,6 @@ impl Draft<'_> {
 
     /// Applies each update whose command record has not changed since the update was planned. A
     /// changed record can have a later command, which the update would overwrite.
-    #[doc(hidden)]
     pub fn update_commands(&mut self, mirror: &Arc<str>, updates: Vec<Update>) {
         // Nothing is written for a mirror that is deleted or being deleted. Its command records are
         // removed only once, so one written later would stay in the state topic.
@@ -86,7 +83,6 @@ impl Draft<'_> {
     /// and must not set the direction of a new topic with the same name. A command record stays if
     /// it has changed, or if the mirror again has a topic of that name, because it may then be
     /// about the new topic.
-    #[doc(hidden)]
     pub fn forget_commands(&mut self, mirror: &Arc<str>, topics: BTreeMap<Arc<str>, Commands>) {
         for (topic, old) in topics {
             let is_unused = self.topic(mirror, &topic).is_none();

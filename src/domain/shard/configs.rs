@@ -13,7 +13,6 @@ use crate::topics::desired::Values;
 impl Draft<'_> {
     /// Stores the source's retention, unless mirroring of the topic has been paused or stopped in
     /// the meantime, or the topic has been removed.
-    #[doc(hidden)]
     pub fn renew_source_retention(
         &mut self,
         mirror: &Arc<str>,
@@ -27,7 +26,6 @@ impl Draft<'_> {
 
     /// Clears each mismatch whose config now has a different `effective` value. Such a change means
     /// that an operator has set the config, so the new value is intended.
-    #[doc(hidden)]
     pub fn end_changed_mismatches(
         &mut self,
         mirror: &Arc<str>,

@@ -43,7 +43,6 @@ impl<'s> Draft<'s> {
     /// Returns the records to append, in order. A large change takes several appends, and can be
     /// interrupted between them. So notes and command records are written before the states, and
     /// removed after them.
-    #[doc(hidden)]
     pub fn finish(self) -> Vec<ShardRecord> {
         let notes = self
             .notes

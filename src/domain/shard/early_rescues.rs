@@ -12,7 +12,6 @@ use crate::state_topic::notes::{Note, NoteKey, NoteKind, kinds};
 use crate::state_topic::values::TopicValue;
 
 impl Draft<'_> {
-    #[doc(hidden)]
     pub fn early_rescues(&self, mirror: &Arc<str>) -> EarlyRescues {
         let first = NoteKind::EarlyRescue.of_mirror(mirror);
         let is_of_mirror = |key: &&NoteKey| key.kind == first.kind && key.mirror == *mirror;
@@ -45,7 +44,6 @@ impl Draft<'_> {
 
     /// Stores the progress of an early rescue. Returns false and writes nothing if the topic is
     /// being repaired, or is no longer mirrored.
-    #[doc(hidden)]
     pub fn note_early_rescue(
         &mut self,
         mirror: &Arc<str>,
@@ -67,7 +65,6 @@ impl Draft<'_> {
 
     /// Stores that the saved records are gone from their original topic, or are about to be
     /// truncated.
-    #[doc(hidden)]
     pub fn note_rescued_as_removed(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         for (name, mut rescue) in self.early_rescues_of(mirror, topic) {
             if rescue.fate == Fate::Undecided {

@@ -28,7 +28,6 @@ fn belongs_to_topic_of(key: &StateKey, note: &NoteKey) -> bool {
 
 impl Shard {
     /// True if this state topic partition has a state record of the topic that the note is about.
-    #[doc(hidden)]
     pub fn has_topic_of(&self, note: &NoteKey) -> bool {
         self.values.keys().any(|key| belongs_to_topic_of(key, note))
     }
@@ -42,7 +41,6 @@ impl Draft<'_> {
     ///   the ACLs that it had created for that name.
     /// - Mirroring of the topic has stopped completely, and either `truemirror finish` has ended it
     ///   or the source cluster was rebuilt.
-    #[doc(hidden)]
     pub fn forget_ended(&mut self, ended: &NoteKey) {
         // The state records of a topic are spread over several partitions. The `Ended` note is in
         // the one that has the mirror's own state record, and is removed last. If it is gone there,

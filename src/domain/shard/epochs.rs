@@ -31,7 +31,6 @@ impl Draft<'_> {
     /// Applies `change` to the state record of a topic. Mirroring of the topic may have been
     /// started again in the meantime, which cancels the raising of its epochs. A late change does
     /// not undo that cancellation.
-    #[doc(hidden)]
     pub fn change_epochs(&mut self, mirror: &Arc<str>, topic: &Arc<str>, change: EpochChange) {
         let record = self.topic(mirror, topic);
         let is_due = record.is_some_and(|record| record.leader_epochs.raise == Raise::Due);

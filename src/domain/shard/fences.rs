@@ -24,7 +24,6 @@ fn principals_by_topic(rules: BTreeSet<AclRule>) -> BTreeMap<Arc<str>, Vec<Arc<s
 
 impl Draft<'_> {
     /// Returns the denials that a fence lists for these topics.
-    #[doc(hidden)]
     pub fn fence_listing(
         &self,
         mirror: &Arc<str>,
@@ -58,7 +57,6 @@ impl Draft<'_> {
 
     /// Lists denials before they are created, and returns those that may be created. Leaves out a
     /// topic that has been stopped meanwhile, because nothing would remove its new ACLs.
-    #[doc(hidden)]
     pub fn list_denials(
         &mut self,
         mirror: &Arc<str>,
@@ -95,7 +93,6 @@ impl Draft<'_> {
     }
 
     /// Takes denials off the list, after they have been removed or have become somebody else's.
-    #[doc(hidden)]
     pub fn delist_denials(&mut self, mirror: &Arc<str>, kind: FenceKind, rules: BTreeSet<AclRule>) {
         for (topic, gone) in principals_by_topic(rules) {
             match kind {

@@ -14,7 +14,6 @@ impl Draft<'_> {
     /// and returns all values to restore. Returns `None` if truemirror may not change the configs
     /// of this destination topic: it has been replaced, is being recreated, or is in use by
     /// clients.
-    #[doc(hidden)]
     pub fn record_fill_configs(
         &mut self,
         mirror: &Arc<str>,
@@ -38,7 +37,6 @@ impl Draft<'_> {
 
     /// Removes the values to restore that a bulk fill has added. The caller has already restored
     /// these configs, so a switch or failover has nothing left to do for them.
-    #[doc(hidden)]
     pub fn forget_fill_configs(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| {
             cleaning::forget(&mut new.restored_configs);

@@ -17,7 +17,6 @@ use crate::topics::write_fence::may_take_over;
 impl Draft<'_> {
     /// Marks topics as finished, after which their active cluster no longer changes. Writes nothing
     /// and returns false while the active cluster is changing, for example during a switch.
-    #[doc(hidden)]
     pub fn note_finished(&mut self, mirror: &Arc<str>, finished: &Finished) -> bool {
         let is_switching = self
             .switch(mirror)
@@ -54,7 +53,6 @@ impl Draft<'_> {
     /// This is not a failover, so it stores no command that would reverse the mirroring direction.
     /// If there is a reverse mirror, both sites have already marked the topic as finished, so
     /// neither starts mirroring it afterwards.
-    #[doc(hidden)]
     pub fn wind_down(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if !self.is_finished(mirror, topic) {
             return;
@@ -87,7 +85,6 @@ impl Draft<'_> {
     /// Undoes `finish` for a single topic, so that the mirror treats its name like any other.
     /// Returns false and writes nothing if the topic is not wound down yet, or if the whole mirror
     /// is finished.
-    #[doc(hidden)]
     pub fn resume_finished(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let is_wound_down = self.topic(mirror, topic).is_none() && !self.has_ended(mirror, topic);
         if !is_wound_down || !self.is_finished(mirror, topic) || self.is_mirror_finished(mirror) {
@@ -101,7 +98,6 @@ impl Draft<'_> {
 
     /// Undoes `finish` for a topic whose mirroring has been resumed at the other site. This cluster
     /// is then the active one, so it needs no ACLs that deny Write.
-    #[doc(hidden)]
     pub fn follow_resumption(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self.is_finished(mirror, topic) && !self.is_mirror_finished(mirror) {
             self.remove_finish(mirror, topic);
@@ -117,7 +113,6 @@ impl Draft<'_> {
     /// Called when a finished topic is mirrored again. Adds the ACLs that deny Write, which
     /// `finish` had left on the standby, to the topic's state record again, so that the next switch
     /// or failover removes them.
-    #[doc(hidden)]
     pub fn take_left_fence(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         let key = NoteKind::LeftFence.of(mirror, topic);
         let Some(fence) = self

@@ -41,7 +41,6 @@ impl Shard {
     }
 
     /// True if the mirror has synced the offsets of any group for this topic.
-    #[doc(hidden)]
     pub fn has_synced_offsets(&self, mirror_name: &Arc<str>, topic: &Arc<str>) -> bool {
         let first = GroupKey::Commits {
             topic: Arc::clone(topic),
@@ -52,7 +51,6 @@ impl Shard {
     }
 
     /// A mirror's group records, in key order.
-    #[doc(hidden)]
     pub fn group_records(
         &self,
         mirror_name: &Arc<str>,
@@ -91,7 +89,6 @@ impl Draft<'_> {
     }
 
     /// A mirror's group records, including this draft's changes.
-    #[doc(hidden)]
     pub fn group_records(&self, mirror: &Arc<str>) -> GroupRecords {
         self.group_range(mirror, GroupKey::Inherited { topic: "".into() }, |_| true)
     }
@@ -113,7 +110,6 @@ impl Draft<'_> {
     /// Writes or removes group records. `inherited` has the topics with inherited offsets, as the
     /// caller saw them when it computed the `changes`. Returns false and writes nothing if those
     /// have changed since, or if the mirror is being deleted.
-    #[doc(hidden)]
     pub fn write_groups(
         &mut self,
         mirror: &Arc<str>,
@@ -133,7 +129,6 @@ impl Draft<'_> {
 
     /// Stores that mirroring into a topic begins at the log end offsets `ends`, and that all
     /// consumer offsets committed on the destination so far are inherited.
-    #[doc(hidden)]
     pub fn inherit_offsets(
         &mut self,
         mirror: &Arc<str>,
@@ -174,7 +169,6 @@ impl Draft<'_> {
     /// Stores where each group should resume. Called before a repair deletes and recreates the
     /// destination topic, because Kafka deletes the committed offsets along with it. Both clusters
     /// have the same records below `ends`.
-    #[doc(hidden)]
     pub fn keep_group_offsets(
         &mut self,
         mirror: &Arc<str>,

@@ -19,7 +19,6 @@ use crate::types::TopicId;
 
 impl Draft<'_> {
     /// The running or the last switch of a mirror.
-    #[doc(hidden)]
     pub fn switch(&self, mirror: &Arc<str>) -> Option<&SwitchValue> {
         self.mirror(mirror)?.switch.as_deref()
     }

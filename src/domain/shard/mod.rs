@@ -81,7 +81,6 @@ struct Stored {
 impl Shard {
     /// Applies the record at `offset` of the log, of whatever kind it is. This is a separate method
     /// because [`Self::apply`] is part of the published API, and takes only a [`StateRecord`].
-    #[doc(hidden)]
     pub fn apply_record(&mut self, offset: i64, record: impl Into<ShardRecord>) {
         match record.into() {
             ShardRecord::State(record) => self.apply(offset, record),

@@ -13,7 +13,6 @@ use crate::state_topic::selection::SelectionNote;
 use crate::state_topic::state::DesiredState;
 
 impl Shard {
-    #[doc(hidden)]
     pub fn notes(&self) -> &BTreeMap<NoteKey, Note> {
         &self.notes
     }
@@ -46,14 +45,12 @@ impl Draft<'_> {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn note(&self, key: &NoteKey) -> Option<&Note> {
         self.notes
             .get(key)
             .map_or_else(|| self.shard.notes.get(key), Option::as_ref)
     }
 
-    #[doc(hidden)]
     pub fn set_note(&mut self, mirror: &Arc<str>, topic: &Arc<str>, note: Note) {
         let key = note.kind().of(mirror, topic);
         if self.note(&key) != Some(&note) {
@@ -61,7 +58,6 @@ impl Draft<'_> {
         }
     }
 
-    #[doc(hidden)]
     pub fn remove_note(&mut self, key: NoteKey) {
         if self.note(&key).is_some() {
             self.notes.insert(key, None);
@@ -71,7 +67,6 @@ impl Draft<'_> {
     /// Stores the source's end offsets at the first start of a mirror. They limit the records that
     /// the setting `mirror.topics.start` may skip. Does nothing if they are already stored for this
     /// value of the setting, and replaces those stored for another value.
-    #[doc(hidden)]
     pub fn note_beginning(&mut self, mirror: &Arc<str>, start: Start, beginning: Beginning) {
         let began = NoteKind::Began.of_mirror(mirror);
         if !self.may_have_notes(mirror) || self.note(&began) == Some(&Note::Began(start)) {
@@ -85,12 +80,10 @@ impl Draft<'_> {
         self.set_note(mirror, &began.topic, Note::Began(start));
     }
 
-    #[doc(hidden)]
     pub fn note_selection(&mut self, mirror: &Arc<str>, selection: SelectionNote) {
         self.set_note_of_mirror(mirror, Note::Selection(selection));
     }
 
-    #[doc(hidden)]
     pub fn note_differences(&mut self, mirror: &Arc<str>, differences: NotedDifferences) {
         if differences.is_empty() {
             self.remove_note(NoteKind::Differences.of_mirror(mirror));
@@ -99,7 +92,6 @@ impl Draft<'_> {
         }
     }
 
-    #[doc(hidden)]
     pub fn note_taken_back(&mut self, mirror: &Arc<str>) {
         self.set_note_of_mirror(mirror, Note::TakenBack);
     }

@@ -24,7 +24,6 @@ impl Draft<'_> {
     ///
     /// This happens at most once in the turn that follows the failover, whose number is `turn`. So
     /// records that a producer writes later are never covered.
-    #[doc(hidden)]
     pub fn note_return(
         &mut self,
         mirror: &Arc<str>,
@@ -60,7 +59,6 @@ impl Draft<'_> {
     /// Stores an operator's permit without log end offsets, which overrides the [safety
     /// checks](crate::failback::repair_guard) that block a repair. If the operator's command has
     /// already stored a permit with log end offsets, that one stays.
-    #[doc(hidden)]
     pub fn allow_repair(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         if self
             .permit(mirror, topic)
@@ -72,7 +70,6 @@ impl Draft<'_> {
 
     /// Lowers the end offsets of a permit to those after a truncation. Otherwise a producer could
     /// write new records at the truncated offsets, and the permit would cover them too.
-    #[doc(hidden)]
     pub fn narrow_permit(
         &mut self,
         mirror: &Arc<str>,
@@ -88,7 +85,6 @@ impl Draft<'_> {
     }
 
     /// Removes a permit, unless an operator has given another one meanwhile.
-    #[doc(hidden)]
     pub fn end_permit(&mut self, mirror: &Arc<str>, topic: &Arc<str>, permit: &RepairPermit) {
         if self.permit(mirror, topic) == Some(permit) {
             self.remove_note(NoteKind::RepairAllowed.of(mirror, topic));
@@ -110,7 +106,6 @@ impl Draft<'_> {
     /// Stores offsets that retention removed before they were mirrored or saved. Adds them to the
     /// earlier losses that no operator has acknowledged yet. The losses of one partition become one
     /// range.
-    #[doc(hidden)]
     pub fn note_expired(
         &mut self,
         mirror: &Arc<str>,

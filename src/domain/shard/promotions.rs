@@ -34,7 +34,6 @@ pub struct Command {
 impl Draft<'_> {
     /// Replaces this site's state records in a snapshot with the current ones. The snapshot comes
     /// from a cached view of the state topic, which can lag.
-    #[doc(hidden)]
     pub fn renew_snapshot(&self, mirror: &Arc<str>, snapshot: &mut Snapshot) {
         snapshot.destination_commands = self.commands(&Scope::NewTopics.of(mirror));
         for (topic, facts) in &mut snapshot.topics {
@@ -55,7 +54,6 @@ impl Draft<'_> {
 
     /// Stops topics, each independently. For a mirror of a pair, also stores the `command` for
     /// them.
-    #[doc(hidden)]
     pub fn stop_topics(
         &mut self,
         mirror: &Arc<str>,
@@ -180,7 +178,6 @@ impl Draft<'_> {
     /// Stops the mirrored topics that someone has made writable manually, by removing their config
     /// overrides. Clients may now write to both clusters, so this stores a conflict between the
     /// sites for each topic. Returns the topics that it stopped.
-    #[doc(hidden)]
     pub fn release_topics(
         &mut self,
         mirror: &Arc<str>,

@@ -10,7 +10,6 @@ impl Draft<'_> {
     /// Stores the latest results of watching a topic. They were computed from the version
     /// `state_epoch` of the topic's state record. Returns false and writes nothing if a command has
     /// changed that record since.
-    #[doc(hidden)]
     pub fn record_watch(
         &mut self,
         mirror: &Arc<str>,
@@ -27,7 +26,6 @@ impl Draft<'_> {
     }
 
     /// Dismisses the late writes that the watch of a topic has counted. The watch continues.
-    #[doc(hidden)]
     pub fn acknowledge_late_writes(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         self.update_topic(mirror, topic, |new| {
             if new.late_writes().is_some() {

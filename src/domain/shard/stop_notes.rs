@@ -38,7 +38,6 @@ impl Draft<'_> {
     /// the source with this stop. A repeated stop keeps the first note, unless clients may have
     /// used the other cluster since then. That is possible in a pair, for example after a failover
     /// at both sites.
-    #[doc(hidden)]
     pub fn stop_noted_topics(
         &mut self,
         mirror: &Arc<str>,
@@ -156,7 +155,6 @@ impl Draft<'_> {
 
     /// Returns the [`Note::FailoverTime`] notes that are due, without their time: one for each
     /// failover that gets its result in this draft.
-    #[doc(hidden)]
     pub fn due_failover_times(&self) -> Vec<(NoteKey, OldCluster)> {
         let has_result = |note: Option<&Note>| {
             note.and_then(Note::value::<kinds::Stop>)
@@ -183,7 +181,6 @@ impl Draft<'_> {
 
     /// Makes an incomplete stop of the topic give up waiting for the source. The records that are
     /// not mirrored yet stay at the source, and the result of the stop counts them as missing.
-    #[doc(hidden)]
     pub fn abandon_source(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
         let is_stopping = self.topic(mirror, topic).is_some_and(|record| {
             record.desired == DesiredState::Stopped && record.is_unfinished()
@@ -198,7 +195,6 @@ impl Draft<'_> {
     }
 
     /// Stores the result of a stop, unless it already has one.
-    #[doc(hidden)]
     pub fn record_stop_result(&mut self, mirror: &Arc<str>, topic: &Arc<str>, result: StopResult) {
         let Some(note) = self.stop_note(mirror, topic) else {
             return;

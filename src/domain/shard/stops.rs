@@ -25,7 +25,6 @@ impl Draft<'_> {
     /// Stops a topic. With [`Addition::Topic`], the topic is new and needs no state record yet. The
     /// stop of a paused topic does not wait for new partitions, because nothing more is mirrored
     /// into it.
-    #[doc(hidden)]
     pub fn stop_topic(
         &mut self,
         mirror: &Arc<str>,
@@ -66,7 +65,6 @@ impl Draft<'_> {
     /// Lets a stop that was waiting for a new topic or new partitions proceed. `exists` says that
     /// the mirror has created the destination topic, or accepted an existing one. Otherwise the
     /// state record of a new topic is removed, because there is nothing to stop.
-    #[doc(hidden)]
     pub fn end_additions(&mut self, mirror: &Arc<str>, topic: &Arc<str>, exists: bool) {
         match self.topic(mirror, topic).and_then(|old| old.stop_adds) {
             Some(Addition::Topic) if !exists => self.forget_topic(mirror, topic),
@@ -77,7 +75,6 @@ impl Draft<'_> {
     /// Stores a topic that has no state record as stopped, which leaves it to the clients of the
     /// destination. Does so only if all other topics of the mirror are stopped, and returns true if
     /// it did.
-    #[doc(hidden)]
     pub fn leave_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let is_stopped = |value: &TopicValue| value.desired == DesiredState::Stopped;
         let mut names = self.shard.topics_of(mirror).map(|(name, _)| name);
@@ -99,7 +96,6 @@ impl Draft<'_> {
 
     /// True if the mirror has a stopped topic whose name matches `fits`, in the log or in this
     /// draft.
-    #[doc(hidden)]
     pub fn has_stopped_topic(&self, mirror: &Arc<str>, fits: impl Fn(&str) -> bool) -> bool {
         self.topic_names(mirror).any(|name| {
             let topic = self.topic(mirror, name);

@@ -67,7 +67,6 @@ impl Draft<'_> {
     /// Begins a switch of the topics that `is_selected` selects, or finds the running switch that has
     /// them. A mirror runs one switch at a time. `may_mark` says that all processes know
     /// [`Note::InSwitch`].
-    #[doc(hidden)]
     pub fn begin_switch(
         &mut self,
         mirror: &Arc<str>,
@@ -153,7 +152,6 @@ impl Draft<'_> {
 
     /// Replaces the state record of a switch with `value`, if the switch is still at the step
     /// `from`. Returns false if it is not.
-    #[doc(hidden)]
     pub fn advance_switch(
         &mut self,
         mirror: &Arc<str>,
@@ -175,7 +173,6 @@ impl Draft<'_> {
     /// The state record of the switch is written before those of the topics, because it is the
     /// decision to complete the switch. If only some of the records reach the log, the process that
     /// continues the switch repeats this call with `from` set to [`SwitchStep::Stop`].
-    #[doc(hidden)]
     pub fn stop_switch(
         &mut self,
         mirror: &Arc<str>,

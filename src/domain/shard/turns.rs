@@ -11,7 +11,6 @@ use crate::state_topic::values::{Claim, TopicValue};
 
 impl Draft<'_> {
     /// Stores the name of the reverse mirror, if this mirror has a state record.
-    #[doc(hidden)]
     pub fn name_pair(&mut self, mirror: &Arc<str>, pair: Option<Arc<str>>) {
         if let Some(mut value) = self.mirror(mirror).filter(|old| old.pair != pair).cloned() {
             value.pair = pair;
@@ -22,7 +21,6 @@ impl Draft<'_> {
     /// Claims a topic, without starting to mirror it. Returns its state record. Returns `None` if
     /// the topic is already being mirrored, if it was deleted or dropped from the mirror, or if the
     /// mirror is deleted.
-    #[doc(hidden)]
     pub fn claim_topic(&mut self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
         let is_active = self.mirror(mirror).is_some_and(|record| !record.deleting);
         if !is_active || self.has_ended(mirror, topic) || self.is_unmirrored(mirror, topic) {
@@ -51,7 +49,6 @@ impl Draft<'_> {
     /// To confirm, the caller passes the command record of the new `turn`, which says which cluster
     /// is active. The claim is withdrawn if `turn` is `None`, or if the topic's state record no
     /// longer has the version `state_epoch`.
-    #[doc(hidden)]
     pub fn settle_claim(
         &mut self,
         mirror: &Arc<str>,
@@ -100,7 +97,6 @@ impl Draft<'_> {
     /// Copies the topic ids from `theirs`, the reverse mirror's state record, if this mirror has
     /// none. That is the case on the first failback; in later turns it has them already. With the
     /// ids, this mirror's state record is removed when these topics are gone.
-    #[doc(hidden)]
     pub fn continue_topics(&mut self, mirror: &Arc<str>, topic: &Arc<str>, theirs: &TopicValue) {
         self.update_topic(mirror, topic, |new| {
             if new.source_topic_id.is_zero() && new.destination_topic_id.is_zero() {
@@ -113,7 +109,6 @@ impl Draft<'_> {
 
     /// Starts a topic again without a new turn. That is possible while it is still mirrored, or its
     /// stop is not complete. Otherwise returns false, and the caller must claim the topic.
-    #[doc(hidden)]
     pub fn start_within_turn(
         &mut self,
         mirror: &Arc<str>,
@@ -150,7 +145,6 @@ impl Draft<'_> {
     /// Like [`Draft::remember_topic`], but returns false and writes nothing if `seen` has config
     /// overrides and this mirror's turn has ended. The reverse mirror may be mirroring the topic by
     /// now.
-    #[doc(hidden)]
     pub fn remember_within_turn(
         &mut self,
         mirror: &Arc<str>,

@@ -20,7 +20,6 @@ pub struct UnmirroredChange {
 }
 
 impl Draft<'_> {
-    #[doc(hidden)]
     pub fn unmirrored(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&Unmirrored> {
         self.note(&NoteKind::Unmirrored.of(mirror, topic))?
             .value::<kinds::Unmirrored>()
@@ -34,7 +33,6 @@ impl Draft<'_> {
 
     /// Sets or removes the note that marks a topic as unmirrored. Writes nothing if a command has
     /// changed the topic since the change was decided, or if a switch is about to.
-    #[doc(hidden)]
     pub fn change_unmirrored(&mut self, mirror: &Arc<str>, change: UnmirroredChange) {
         let UnmirroredChange {
             topic,
@@ -85,7 +83,6 @@ impl Draft<'_> {
     }
 
     /// Stores or removes the note that the source looks wiped.
-    #[doc(hidden)]
     pub fn change_wipe(&mut self, mirror: &Arc<str>, change: WipeChange) {
         let WipeChange::Note {
             wipe,
@@ -108,7 +105,6 @@ impl Draft<'_> {
     }
 
     /// Stores `now_ms` as the time at which the mirror first had these topics, unless it has one.
-    #[doc(hidden)]
     pub fn note_first_seen(&mut self, mirror: &Arc<str>, topics: Vec<Arc<str>>, now_ms: i64) {
         for topic in topics {
             let is_recorded =
@@ -128,7 +124,6 @@ impl Draft<'_> {
     /// Stores the facts about a kept copy. Returns false and writes nothing unless the topic still
     /// has this `note`. So true also tells the caller that its view is current, and that it may act
     /// on the copy.
-    #[doc(hidden)]
     pub fn note_kept_copy(
         &mut self,
         mirror: &Arc<str>,

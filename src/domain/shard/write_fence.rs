@@ -82,7 +82,6 @@ impl FenceChange {
 impl Draft<'_> {
     /// Returns the state records of a mirror's topics, with this draft's changes. Leaves out topics
     /// that are not in the log yet, and those whose state records are being removed.
-    #[doc(hidden)]
     pub fn all_topics(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicValue> {
         let names = self.shard.topics_of(mirror).map(|(name, _)| name);
         names
@@ -94,7 +93,6 @@ impl Draft<'_> {
     /// Applies the changes, and returns the new state records of their topics. Leaves out a topic
     /// that has no state record, whose state records are being removed, or that was stopped before
     /// the change.
-    #[doc(hidden)]
     pub fn change_fences(
         &mut self,
         mirror: &Arc<str>,

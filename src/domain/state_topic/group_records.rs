@@ -64,7 +64,6 @@ pub struct OwnCommits {
 impl OwnCommits {
     /// The state of a group that had committed `offsets` before mirroring began at the log end
     /// offsets `ends`. An offset past the log end must be rewound to it.
-    #[doc(hidden)]
     pub fn inherited(
         offsets: impl IntoIterator<Item = (i32, i64)>,
         ends: &OffsetsByPartition,
@@ -81,7 +80,6 @@ impl OwnCommits {
     }
 
     /// True if truemirror may replace this committed offset.
-    #[doc(hidden)]
     pub fn has(&self, partition: i32, offset: i64) -> bool {
         self.offsets.contains(&(partition, offset))
             || self.offsets.contains(&(partition, ANY_OFFSET))

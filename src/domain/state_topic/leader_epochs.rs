@@ -47,7 +47,6 @@ pub struct Origin {
 impl LeaderEpochs {
     /// True while the epochs still have to be raised. Until then the topic must not be made
     /// writable for clients.
-    #[doc(hidden)]
     pub fn are_awaited(&self) -> bool {
         matches!(self.raise, Raise::Wanted | Raise::Due)
     }

@@ -78,13 +78,11 @@ pub struct LateWrites {
 impl LateWrites {
     /// The advice for the operator. The command in it is given without its mirror and topic
     /// options.
-    #[doc(hidden)]
     pub const REMEDY: &str = "move the producers to the destination; if the source is still in use \
                               intentionally, truemirror recover acknowledges this";
 
     /// Describes the late writes, with the name of the `source` and of the `act` (switch, failover
     /// or stop) that moved the clients.
-    #[doc(hidden)]
     pub fn in_words(&self, source: &str, act: &str) -> String {
         let plural = if self.records == 1 { "" } else { "s" };
         let records = self.records;
@@ -105,7 +103,6 @@ impl fmt::Display for LateWrites {
 
 impl SourceWatch {
     /// The late writes that this watch has counted, if any.
-    #[doc(hidden)]
     pub fn late_writes(&self) -> Option<LateWrites> {
         let records = self.partitions.iter().map(|partition| partition.records);
         let records = records.fold(0, i64::saturating_add);
@@ -117,7 +114,6 @@ impl SourceWatch {
 
     /// A description of the offsets of the late records, for each partition of `topic` that has
     /// some.
-    #[doc(hidden)]
     pub fn late_offsets(&self, topic: &str) -> Vec<String> {
         let late = self
             .partitions
@@ -146,7 +142,6 @@ impl SourceWatch {
     }
 
     /// Returns this watch marked as over, without its results.
-    #[doc(hidden)]
     pub fn ended(&self) -> Self {
         Self {
             began_ms: self.began_ms,

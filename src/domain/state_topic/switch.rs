@@ -25,7 +25,6 @@ pub enum SwitchStep {
     /// Waits until clients may write at the destination.
     Writable,
     /// Restores the remaining topic configs, while clients write.
-    #[doc(hidden)]
     Restore,
     /// The destination is writable, and its configs are restored.
     Done,
@@ -37,7 +36,6 @@ pub enum SwitchStep {
 
 impl SwitchStep {
     /// All steps. The index is the stored number.
-    #[doc(hidden)]
     pub const ALL: [Self; 11] = [
         Self::Check,
         Self::Quiet,
@@ -52,29 +50,24 @@ impl SwitchStep {
         Self::Restore,
     ];
 
-    #[doc(hidden)]
     pub fn index(self) -> usize {
         Self::ALL.iter().take_while(|step| **step != self).count()
     }
 
-    #[doc(hidden)]
     pub fn is_over(self) -> bool {
         matches!(self, Self::Done | Self::GivenUp)
     }
 
-    #[doc(hidden)]
     pub fn keeps_clients_waiting(self) -> bool {
         (Self::Quiet..=Self::Writable).contains(&self)
     }
 
     /// True once the switch has decided to move its topics.
-    #[doc(hidden)]
     pub fn has_stopped_topics(self) -> bool {
         (Self::Stop..=Self::Done).contains(&self)
     }
 
     /// The name of the step, as shown to operators.
-    #[doc(hidden)]
     pub fn words(self, fence: bool) -> &'static str {
         match self {
             Self::Check => "check",
@@ -141,7 +134,6 @@ pub fn fit_into_record(names: &[Arc<str>]) -> bool {
 
 impl SwitchValue {
     /// True if the switch is running and includes this topic, so its write fence must stay.
-    #[doc(hidden)]
     pub fn has(&self, topic: &str) -> bool {
         self.step < SwitchStep::Done
             && self
@@ -150,20 +142,17 @@ impl SwitchValue {
                 .is_ok()
     }
 
-    #[doc(hidden)]
     pub fn time_of(&self, step: SwitchStep) -> Duration {
         self.took.get(step.index()).copied().unwrap_or_default()
     }
 
     /// The time of all steps.
-    #[doc(hidden)]
     pub fn time(&self) -> Duration {
         let times = self.took.iter().copied();
         times.fold(Duration::ZERO, Duration::saturating_add)
     }
 
     /// Adds time to the current step.
-    #[doc(hidden)]
     pub fn spend(&mut self, time: Duration) {
         self.took.resize(SwitchStep::ALL.len(), Duration::ZERO);
         if let Some(took) = self.took.get_mut(self.step.index()) {
@@ -172,7 +161,6 @@ impl SwitchValue {
     }
 
     /// A sentence that describes the switch, while it is running.
-    #[doc(hidden)]
     pub fn words(&self) -> Option<String> {
         let step = self.step.words(self.options.fence);
         let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));

@@ -217,7 +217,6 @@ pub struct DataLoss {
 
 impl DataLoss {
     /// The message for operators, with its code.
-    #[doc(hidden)]
     pub fn reason(&self) -> Option<Reason> {
         self.words()
             .map(|words| Reason::new(Code::RecordsMissing, words))
@@ -245,7 +244,6 @@ impl DataLoss {
     }
 
     /// The losses in words, with the name of the `source`.
-    #[doc(hidden)]
     pub fn facts(&self, source: &str) -> Option<String> {
         let gap = self.gap.map(|(from, end)| {
             format!(
@@ -287,7 +285,6 @@ impl PartitionValue {
     /// The state to show to operators. While the offsets that the source no longer has are being
     /// filled with empty records, the partition is not ready for consumers. So it is shown as
     /// LOG_TRUNCATION, the state before MIRRORING.
-    #[doc(hidden)]
     pub fn shown_state(&self) -> PartitionState {
         match (self.state, self.fill_stage) {
             (PartitionState::Mirroring | PartitionState::EpochFencing, FillStage::Prefix) => {
@@ -406,7 +403,6 @@ pub enum Addition {
 impl TopicValue {
     /// Returns the desired state of a partition that is in the `recorded` state. While a stop waits
     /// for new partitions, those that have no copy yet must still be mirrored.
-    #[doc(hidden)]
     pub fn desired_of(&self, recorded: PartitionState) -> DesiredState {
         match (self.stop_adds, recorded) {
             (
@@ -418,13 +414,11 @@ impl TopicValue {
     }
 
     /// The records that the source received after the stop, until the alert is cleared.
-    #[doc(hidden)]
     pub fn late_writes(&self) -> Option<LateWrites> {
         self.source_watch.as_ref()?.late_writes()
     }
 
     /// True unless the topic is paused, stopped or being recreated.
-    #[doc(hidden)]
     pub fn is_copied(&self) -> bool {
         self.desired == DesiredState::Mirroring && self.recreating.is_none()
     }
@@ -436,7 +430,6 @@ impl TopicValue {
 
     /// True for a partition that was added while the topic was mirrored. Consumers of the copy may
     /// read it from its first offset on.
-    #[doc(hidden)]
     pub fn has_added(&self, partition: i32) -> bool {
         !self.restored_configs.is_empty()
             && self
@@ -446,7 +439,6 @@ impl TopicValue {
 
     /// True while clients may use the topic. After a stop, that lasts until the config overrides
     /// are applied for the next turn.
-    #[doc(hidden)]
     pub fn belongs_to_clients(&self) -> bool {
         self.restored_configs.is_empty() || self.last_round_made
     }
@@ -454,7 +446,6 @@ impl TopicValue {
     /// The ids of the source topic and its copy. `None` while the stored ids are only those of an
     /// earlier turn. They are renewed when the config overrides are next applied, or when
     /// truemirror recreates or truncates the topic.
-    #[doc(hidden)]
     pub fn current_ids(&self) -> Option<BySide<TopicId>> {
         let ids = BySide {
             source: self.source_topic_id,
@@ -493,7 +484,6 @@ impl TopicValue {
 
     /// True once a stop has handed the topic to its clients. Config overrides that they do not
     /// notice may still have to be restored.
-    #[doc(hidden)]
     pub fn is_writable(&self) -> bool {
         self.desired == DesiredState::Stopped
             && self.belongs_to_clients()
@@ -503,13 +493,11 @@ impl TopicValue {
     }
 
     /// True while clients wait for the stop of the topic.
-    #[doc(hidden)]
     pub fn is_becoming_writable(&self) -> bool {
         self.desired == DesiredState::Stopped && !self.is_writable()
     }
 
     /// True while clients may use the topic, although it still has config overrides.
-    #[doc(hidden)]
     pub fn awaits_restore(&self) -> bool {
         self.is_writable() && self.is_unfinished()
     }

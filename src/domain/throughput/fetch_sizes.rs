@@ -67,7 +67,6 @@ impl Distance {
     /// per round trip. Returns `None` if the link has low bandwidth. Also returns `None` if fewer
     /// than half of the possible requests are `in_flight`: the memory is then full of records that
     /// wait for the destination.
-    #[doc(hidden)]
     pub fn limiting_round_trip(
         &self,
         partitions: usize,

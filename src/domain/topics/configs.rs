@@ -263,7 +263,6 @@ impl Ledger {
     }
 
     /// The keys of the rejected changes.
-    #[doc(hidden)]
     pub fn refused_keys(&self) -> BTreeSet<&str> {
         let refused = self.0.iter().filter(|(_, failed)| failed.refused.is_some());
         refused.map(|((_, key), _)| &**key).collect()

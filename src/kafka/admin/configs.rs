@@ -64,7 +64,6 @@ pub struct ConfigEntry {
 
 impl ConfigEntry {
     /// A value that a topic inherits from its brokers.
-    #[doc(hidden)]
     pub fn inherited(value: Arc<str>) -> Self {
         Self {
             value: Some(Arc::clone(&value)),

@@ -62,13 +62,11 @@ pub enum AdminError {
 
 impl AdminError {
     /// True if the broker does not offer the API.
-    #[doc(hidden)]
     pub const fn is_unsupported(&self) -> bool {
         matches!(self, Self::Request(RequestError::UnsupportedVersion(_)))
     }
 
     /// True if the broker rejects a config or another part of the request, for example by a policy.
-    #[doc(hidden)]
     pub fn is_config_error(&self) -> bool {
         self.code().is_some_and(ErrorCode::is_config_error)
     }

@@ -28,7 +28,6 @@ pub enum AccessBlocker {
 
 impl ClusterError {
     /// True if a broker has responded, and only authentication or a certificate has failed.
-    #[doc(hidden)]
     pub fn is_access_failure(&self) -> bool {
         matches!(self.kind(), Self::Connect { source, .. } if is_access_failure(source))
     }
@@ -40,7 +39,6 @@ impl Cluster {
     }
     /// Why a metadata refresh that began at `asked_at` has not finished, if a broker is known to be
     /// alive.
-    #[doc(hidden)]
     pub fn access_blocker(&self, asked_at: Instant) -> Option<AccessBlocker> {
         let options = &self.inner.options;
 

@@ -69,7 +69,6 @@ impl Contact {
 
     /// Like `new`, but also counts the signs of life that only the connections of `cluster` see,
     /// such as a broker that responds but rejects our credentials.
-    #[doc(hidden)]
     pub fn of(mirror: &str, cluster: &Cluster) -> Self {
         Self {
             cluster: Some(cluster.name().to_owned()),
@@ -94,14 +93,12 @@ impl Contact {
 
     /// Records that the cluster has responded to another truemirror process. It is alive, even if
     /// this process cannot reach it.
-    #[doc(hidden)]
     pub fn responded_elsewhere(&self) {
         self.seen().last_answer = Some(Instant::now());
     }
 
     /// Records that another truemirror process has found a broker alive, although failed
     /// authentication or a quota blocks that process's requests.
-    #[doc(hidden)]
     pub fn blocked_elsewhere(&self) {
         self.sign_of_life.note(Instant::now());
     }
@@ -139,7 +136,6 @@ impl Contact {
 
     /// Like `view`, but only responses to requests count. So the time keeps growing while a live
     /// cluster rejects our credentials, which monitoring needs to see.
-    #[doc(hidden)]
     pub fn view_of_responses(&self) -> ContactView {
         let since_last_answer = self.seen().last_answer.map(|at| at.elapsed());
         ContactView {
@@ -149,12 +145,10 @@ impl Contact {
     }
 
     /// True if a failover may proceed without the cluster. Any answer makes this false again.
-    #[doc(hidden)]
     pub fn is_down(&self) -> bool {
         self.silence().is_down()
     }
 
-    #[doc(hidden)]
     pub fn silence(&self) -> Silence {
         let since_last_answer = self.view().since_last_answer;
         Silence {
@@ -163,7 +157,6 @@ impl Contact {
         }
     }
 
-    #[doc(hidden)]
     pub fn note_unanswered_probe(&self, began_at: Instant) {
         self.seen().unanswered_probe = Some(began_at);
 
@@ -175,7 +168,6 @@ impl Contact {
     }
 
     /// Asks any broker for a sign of life, on a connection that no other request can hold up.
-    #[doc(hidden)]
     pub async fn probe(&self, cluster: &Cluster) {
         let began_at = Instant::now();
         let connecting = timeout(PROBE_TIMEOUT, cluster.any(Lane::Probe)).await;
@@ -191,7 +183,6 @@ impl Contact {
         }
     }
 
-    #[doc(hidden)]
     pub async fn probe_while_silent(&self, cluster: &Cluster) -> Infallible {
         loop {
             match PROBED_AFTER.checked_sub(self.silence().lasted) {

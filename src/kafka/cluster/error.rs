@@ -54,18 +54,15 @@ pub enum ClusterError {
         address: Arc<str>,
     },
     /// A broker lists no topics at all, as it does while it starts. Its response was not used.
-    #[doc(hidden)]
     NoTopics { side: Side },
     /// Wraps another variant, and adds the names of the cluster and its files from the
     /// configuration. The other variants are public API, so they cannot get a field for these.
     /// Match on [`Self::kind`].
-    #[doc(hidden)]
     Labelled { label: Arc<Label>, error: Box<Self> },
 }
 
 impl ClusterError {
     /// The error without its label.
-    #[doc(hidden)]
     pub fn kind(&self) -> &Self {
         match self {
             Self::Labelled { error, .. } => error.kind(),
@@ -74,7 +71,6 @@ impl ClusterError {
     }
 
     /// Labels the error with this cluster name and the files of `security`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_label(self, name: &str, security: &Security) -> Self {
         Self::Labelled {

@@ -40,7 +40,6 @@ pub struct PartitionMetadata {
 
 impl PartitionMetadata {
     /// True if a replica is out of sync.
-    #[doc(hidden)]
     pub fn is_under_replicated(&self) -> bool {
         self.isr.len() < self.replicas.len()
     }
@@ -110,7 +109,6 @@ impl Metadata {
 
     /// The id of a topic, unless the cluster lacks it. The id is zero if the cluster hides the
     /// topic, or cannot describe it.
-    #[doc(hidden)]
     pub fn id_of(&self, topic: &str) -> Option<TopicId> {
         let topic = self.topics.get(topic)?;
         (topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).then_some(topic.topic_id)
@@ -206,7 +204,6 @@ impl Leaders {
     }
 
     /// True if `absorb` would change anything.
-    #[doc(hidden)]
     pub fn lacks(&self, metadata: &Metadata, is_for_all_topics: bool) -> bool {
         let is_known = |(name, response): (&Arc<str>, &TopicMetadata)| {
             self.topics

@@ -203,12 +203,10 @@ impl Cluster {
         Self::new(self.inner.options.clone())
     }
 
-    #[doc(hidden)]
     pub fn options(&self) -> &ClusterOptions {
         &self.inner.options
     }
 
-    #[doc(hidden)]
     pub fn view(&self) -> &View {
         &self.inner.options.secured.view
     }
@@ -219,13 +217,11 @@ impl Cluster {
     }
 
     /// See [`ClusterOptions::name`].
-    #[doc(hidden)]
     pub fn name(&self) -> &str {
         self.inner.options.name()
     }
 
     /// True while a different cluster responds at the addresses of this one.
-    #[doc(hidden)]
     pub fn is_replaced(&self) -> bool {
         self.inner.is_replaced.load(Ordering::Relaxed)
     }
@@ -275,7 +271,6 @@ impl Cluster {
 
     /// Like [`Cluster::broker`], but returns one of the connections that are reserved for
     /// overlapped appends, which wait only for the leader.
-    #[doc(hidden)]
     pub async fn for_overlap(
         &self,
         id: BrokerId,
@@ -306,7 +301,6 @@ impl Cluster {
     }
 
     /// Returns a connection to the controller for requests that the mutation quota must not delay.
-    #[doc(hidden)]
     pub async fn controller_for(&self, lane: Lane) -> Result<Connection, ClusterError> {
         self.controller_on(lane.into()).await
     }
@@ -340,7 +334,6 @@ impl Cluster {
     /// Declares that the cluster is known to have had topics, even though this client has not seen
     /// any yet. An empty listing is then an error until it has persisted for longer than a broker
     /// takes to start.
-    #[doc(hidden)]
     pub fn expect_topics(&self) {
         *self.inner.presence() = TopicPresence::HasTopics;
     }

@@ -76,7 +76,6 @@ impl ClusterOptions {
 
     /// The cluster's name for messages: the configured name, or else "the source" or "the
     /// destination".
-    #[doc(hidden)]
     pub fn name(&self) -> &str {
         let label = self.secured.label.as_ref();
         let name = label.and_then(|label| label.name.as_deref());
@@ -84,7 +83,6 @@ impl ClusterOptions {
     }
 
     /// Wraps a connection failure in an error that names this cluster.
-    #[doc(hidden)]
     pub fn connect_error(&self, source: ConnectError) -> ClusterError {
         let side = self.side;
         self.labelled(ClusterError::Connect { side, source })

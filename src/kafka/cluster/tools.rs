@@ -37,7 +37,6 @@ pub struct Grantee {
 
 impl Cluster {
     /// The commands for this cluster and our principal.
-    #[doc(hidden)]
     pub fn tools(&self) -> Tools {
         Tools::new(self.options())
     }
@@ -140,7 +139,6 @@ impl Tools {
     }
 
     /// The command that deletes these topics. The tool takes a regular expression.
-    #[doc(hidden)]
     pub fn delete_topics(&self, topics: &[impl AsRef<str>], _: Clearance) -> String {
         let patterns: Vec<String> = topics
             .iter()

@@ -179,7 +179,6 @@ impl GroupHandle {
 
     /// Sets the mirrors that this process can run. The member rejoins if the group leader needs to
     /// know about the change.
-    #[doc(hidden)]
     pub fn set_offer(&self, offer: Offer) {
         let offer = Some(Arc::new(offer));
         let known = self.mailbox.offer.lock();
@@ -192,7 +191,6 @@ impl GroupHandle {
 
     /// Sets this process's report on its network connectivity. The member rejoins to tell the
     /// others.
-    #[doc(hidden)]
     pub fn set_paths(&self, paths: &Paths) {
         if *self.mailbox.paths.borrow() != *paths {
             self.mailbox.paths.send_replace(paths.clone());
@@ -200,13 +198,11 @@ impl GroupHandle {
         }
     }
 
-    #[doc(hidden)]
     pub fn paths(&self) -> watch::Receiver<Paths> {
         self.mailbox.paths.subscribe()
     }
 
     /// Returns, for each member, the mirrors that it can run, without their lists of topics.
-    #[doc(hidden)]
     pub fn offers(&self) -> Arc<Offers> {
         Arc::clone(&self.mailbox.offers.borrow())
     }

@@ -84,7 +84,6 @@ fn write_offer(offer: &Offer, data: &mut MemberData) {
 impl GroupMember {
     /// Sets the address of this process's status page, which goes into its member metadata. The
     /// truemirror processes at the other cluster read it there to link to the page.
-    #[doc(hidden)]
     pub fn set_page(&mut self, page: MemberPage) {
         self.offering.page = Some(page);
     }

@@ -42,7 +42,6 @@ pub trait Connect: Send + Sync + 'static {
 
     /// Like `connect`, but also chooses what happens to unsent bytes on close. Only connectors over
     /// TCP use that choice.
-    #[doc(hidden)]
     fn connect_closing<'a>(
         &'a self,
         address: &'a Address,

@@ -209,7 +209,6 @@ impl Connection {
 
     /// True if the broker supports this version of `R` or a later version, whether truemirror does
     /// or not.
-    #[doc(hidden)]
     pub fn offers<R: Request>(&self, version: i16) -> bool {
         let broker = self.versions.get(&R::API_KEY);
         broker.is_some_and(|(_, highest)| *highest >= version)
@@ -317,7 +316,6 @@ impl Connection {
 
     /// Holds back all requests except those for authentication, and sends them when the returned
     /// guard is dropped.
-    #[doc(hidden)]
     pub fn defer_requests(&self) -> DeferGuard {
         let mut state = self.handle.link.state();
         if state.lost.is_none() {

@@ -85,7 +85,6 @@ impl Secured {
 
     /// Applies the prefix that a mirror adds to topic names, for connections to its source. Callers
     /// then use the prefixed names, and the connections translate them.
-    #[doc(hidden)]
     pub fn with_prefix(self, prefix: &TopicPrefix) -> Self {
         Self {
             view: Arc::new(View::new(prefix.clone())),
@@ -94,7 +93,6 @@ impl Secured {
     }
 
     /// Makes the cluster's errors mention its name and the files of `security`.
-    #[doc(hidden)]
     pub fn with_label(self, name: Option<&str>, security: &Security) -> Self {
         let label = Label::new(name, security);
         Self {
@@ -110,13 +108,11 @@ impl Secured {
 
     /// True for Amazon MSK with IAM authentication. Permissions then come from an IAM policy, and
     /// ACLs have no effect.
-    #[doc(hidden)]
     pub const fn has_iam(&self) -> bool {
         self.has_iam
     }
 
     /// Our principal, if the broker does not map principals. `None` if only the broker knows it.
-    #[doc(hidden)]
     pub fn principal(&self) -> Option<String> {
         let configured = self.principal.as_deref().unwrap_or("User:ANONYMOUS");
         // `User:<...>` is a placeholder for a name that the configuration does not have.

@@ -292,7 +292,6 @@ pub enum ConnectError {
 
 impl ConnectError {
     /// The error of the one address that is representative of all that were tried.
-    #[doc(hidden)]
     pub fn decisive(&self) -> &Self {
         match self {
             Self::Nobody {
@@ -519,7 +518,6 @@ pub enum TokenError {
 
 impl TokenError {
     /// Adds the source of credentials at which this error occurred.
-    #[doc(hidden)]
     pub fn at(self, origin: &str) -> Self {
         Self::Credentials {
             origin: origin.to_owned(),

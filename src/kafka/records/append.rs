@@ -176,7 +176,6 @@ impl LogAppender {
     }
 
     /// True if the broker has rejected a timestamp from this host's clock.
-    #[doc(hidden)]
     pub fn has_wrong_clock(&self) -> bool {
         self.timestamp_refusals > 0
     }
@@ -252,7 +251,6 @@ impl LogAppender {
 
     /// Like [`LogAppender::append`], but stamps the records with the current time. Works even if
     /// the clock of this host is wrong.
-    #[doc(hidden)]
     pub async fn append_now(&mut self, mut records: Vec<Record>) -> Appended {
         self.stamp(&mut records);
         self.send(records, Timestamps::OfHost).await
@@ -262,7 +260,6 @@ impl LogAppender {
     /// record for `clock_producer`. A broker gives each control record its own time, and reports it
     /// as the last timestamp of that producer. Call it only right after a successful append.
     #[truemirror_host::boxed]
-    #[doc(hidden)]
     pub async fn read_broker_clock(&mut self, clock_producer: ProducerId) -> BrokerTime {
         let Some((_, connection)) = self.connect_to_leader().await else {
             return BrokerTime::Unknown;

@@ -177,7 +177,6 @@ impl FetchSession {
 
     /// Makes the next request close this session and open a new one. Its response then has all
     /// partitions, even unchanged ones.
-    #[doc(hidden)]
     pub fn renew(&mut self) {
         self.epoch = 0;
     }

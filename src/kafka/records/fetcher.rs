@@ -122,7 +122,6 @@ impl Fetcher {
 
     /// Starts a new fetch session, so that the next response reports the end offsets of all
     /// partitions, even unchanged ones.
-    #[doc(hidden)]
     pub fn renew_session(&mut self) {
         self.session.renew();
     }
@@ -136,7 +135,6 @@ impl Fetcher {
 
     /// The bytes of records in the last response, including partial batches. The complete batches
     /// share the response's buffer, so they keep all of these bytes in memory.
-    #[doc(hidden)]
     pub fn received_bytes(&self) -> usize {
         self.received_bytes
     }

@@ -12,7 +12,6 @@ const ABOUT_SHORTCUTS: &str = "Omit \"| sh -e\" to review the commands first. Wi
                                check --grants --strimzi instead.";
 
 impl Findings {
-    #[doc(hidden)]
     pub fn short(&self) -> String {
         let (passed, mut problems): (Vec<&Row>, Vec<&Row>) = self
             .rows

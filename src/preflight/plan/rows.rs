@@ -111,13 +111,11 @@ pub struct Row {
 
 impl Row {
     /// True if the row is about a whole cluster: it does not respond, or is the wrong one.
-    #[doc(hidden)]
     pub fn is_about_cluster(&self) -> bool {
         matches!(self.what, SOURCE | DESTINATION)
     }
 
     /// True if the row is about this topic itself, and not about one of its configs.
-    #[doc(hidden)]
     pub fn is_about_topic(&self, topic: &str) -> bool {
         self.name == topic && matches!(self.what, TOPIC | EXISTING_TOPIC)
     }

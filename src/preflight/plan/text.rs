@@ -33,7 +33,6 @@ impl fmt::Display for Plan {
 impl Plan {
     /// Returns the output of the command. `config` is the configuration from which the plan was
     /// made.
-    #[doc(hidden)]
     pub fn text(&self, config: &Config, detail: Detail) -> String {
         let pair = match config.mirrors.as_slice() {
             [mirror] if config.other_site.is_some() => Some(config.cluster_names(mirror)),

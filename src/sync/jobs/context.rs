@@ -62,7 +62,6 @@ impl fmt::Debug for MirrorContext {
 impl MirrorContext {
     /// Returns the builder of Kafka command lines for one cluster, for use in messages to
     /// operators.
-    #[doc(hidden)]
     pub fn tools(&self, side: Side) -> Tools {
         match side {
             Side::Source => self.source.tools(),
@@ -86,7 +85,6 @@ impl MirrorContext {
 
     /// True if the source is the cluster that the mirror started with, and the mirror has a topic
     /// whose desired state satisfies `fits`.
-    #[doc(hidden)]
     pub fn has_topic(&self, fits: impl Fn(DesiredState) -> bool) -> bool {
         let model = self.states.model();
         let Some(cluster_id) = self.source.cluster_id() else {

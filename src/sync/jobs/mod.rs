@@ -99,33 +99,28 @@ impl Jobs {
     }
 
     /// Returns the differences and failures that the jobs have found within the last `max_age`.
-    #[doc(hidden)]
     pub fn recent_reads(&self, max_age: Duration) -> JobReads {
         self.last_reads().recent(max_age)
     }
 
     /// Returns true if, since the last call, a job has failed or recovered, or has found something
     /// that affects whether applications can switch to the destination.
-    #[doc(hidden)]
     pub fn take_readiness_change(&self) -> bool {
         std::mem::take(&mut self.last_reads().has_readiness_change)
     }
 
     /// Stores the topics for which the destination would reject the configs that are to be restored
     /// when mirroring stops.
-    #[doc(hidden)]
     pub fn validated_final_configs(&self, blockers: Vec<ClusterDifference>) {
         self.last_reads().validated_final_configs(blockers);
     }
 
     /// Stores a warning that both clusters may hand out the same producer IDs, or clears it.
-    #[doc(hidden)]
     pub fn compared_producer_ids(&self, warning: Option<ClusterDifference>) {
         self.last_reads().compared_producer_ids(warning);
     }
 
     /// Stores the problems with the followers of the shared address.
-    #[doc(hidden)]
     pub fn watched_followers(&self, problems: Vec<ClusterDifference>) {
         self.last_reads().watched_followers(problems);
     }
@@ -247,7 +242,6 @@ impl Jobs {
 
     /// The age of the consumer offsets on the destination; `None` unless this process syncs them
     /// and knows it.
-    #[doc(hidden)]
     pub fn commit_age(&self) -> Option<Duration> {
         let age = self
             .commit_age

@@ -70,13 +70,11 @@ pub(super) type Reply = oneshot::Sender<Result<(), RoundError>>;
 
 impl Jobs {
     /// The jobs that sync changes other than records, topic configs and offsets.
-    #[doc(hidden)]
     pub const OF_SETTINGS: [JobName; 3] = [JobName::Acls, JobName::Quotas, JobName::GroupConfigs];
 
     /// Runs these jobs one final time, so that they copy the latest changes. Returns the jobs that
     /// have failed.
     #[truemirror_host::boxed]
-    #[doc(hidden)]
     pub async fn last_rounds(&self, jobs: &[JobName]) -> BTreeMap<JobName, RoundError> {
         let mut failed = BTreeMap::new();
         for &job in jobs {

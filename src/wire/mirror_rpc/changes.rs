@@ -61,7 +61,6 @@ impl TopicRemark {
 }
 
 impl MirrorTopicResult {
-    #[doc(hidden)]
     pub fn remark(&self) -> Option<TopicRemark> {
         let message = self.error_message.as_deref()?;
         TopicRemark::ALL
@@ -69,7 +68,6 @@ impl MirrorTopicResult {
             .find(|remark| remark.sentence() == message)
     }
 
-    #[doc(hidden)]
     pub fn set_remark(&mut self, remark: TopicRemark) {
         self.error_message = Some(remark.sentence().into());
     }

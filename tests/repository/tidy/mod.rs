@@ -135,31 +135,6 @@ fn no_integration_test_configures_cloud_provider_authentication() {
     report(&faults);
 }
 
-/// The released paths lead to frozen copies, which lack what the program has gained since.
-#[test]
-fn only_the_tests_of_the_released_api_use_its_paths() {
-    const ALLOWED: [&str; 2] = [
-        "tests/repository/released_api/",
-        "tests/with_brokers/security/released_program.rs",
-    ];
-    // Log targets look like these paths, but are in strings.
-    let string_or_comment = Regex::new(r#""(\\.|[^"\\])*"|//.*"#).unwrap();
-    let released_path = Regex::new(r"\btruemirror::|\b(use|crate) truemirror\b").unwrap();
-
-    let mut faults = Vec::new();
-    for (name, text) in [files("tests", ".rs"), files("deploy", ".rs")].concat() {
-        if ALLOWED.iter().any(|allowed| name.starts_with(allowed)) {
-            continue;
-        }
-        for (number, line) in (1..).zip(text.lines()) {
-            if released_path.is_match(&string_or_comment.replace_all(line, "")) {
-                faults.push(format!("{name}:{number}: use the member crate"));
-            }
-        }
-    }
-    report(&faults);
-}
-
 #[test]
 fn no_line_ends_with_a_space() {
     let mut all = sources();

@@ -8,6 +8,5 @@ mod kerberos;
 mod permissions;
 mod properties_file;
 pub(crate) mod read_only;
-mod released_program;
 mod standby_fence;
 mod write_fence;

@@ -24,7 +24,6 @@ pub(super) fn token_client(
     HttpClient::new(ca_file, &format!("the token endpoint of {whose}"), timeout)
 }
 
-#[doc(hidden)]
 impl From<HttpError> for TokenError {
     fn from(error: HttpError) -> Self {
         match error {

@@ -55,7 +55,6 @@ impl StandbyFences {
         Self::with_settings(context, settings)
     }
 
-    #[doc(hidden)]
     pub fn with_settings(context: MirrorContext, settings: Settings) -> Self {
         Self {
             context,
