@@ -26,7 +26,7 @@ use truemirror_readiness::{Depth, Report};
 use truemirror_server::{Forecasts, MirrorService, Sources, StatusSource};
 use truemirror_sync::access::left_fences;
 use truemirror_sync::jobs::Jobs;
-use truemirror_sync::topics::waiting_consumers;
+use truemirror_sync::topics::stop::waiting_consumers;
 use truemirror_wire::mirror_rpc::{
     DescribeCopiesRequest, DescribeCopiesResponse, DescribeFollowersRequest,
     DescribeReadinessRequest, EpochForecast, MirrorMember, MirrorRemovals, RemovalQuery,

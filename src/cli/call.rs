@@ -5,8 +5,8 @@
 use truemirror_host::boxed;
 
 use crate::operate::command_report::Reporter;
-use crate::operate::route::find_listener;
-use crate::operate::target::{Choice, find_target};
+use crate::operate::routing::route::find_listener;
+use crate::operate::routing::target::{Choice, find_target};
 use crate::operate::{self, CommandSummary, FinishArgs, OperateError, StopArgs, SwitchArgs};
 use crate::{Command, exit};
 
@@ -49,7 +49,7 @@ const fn is_dry_run(command: &Command) -> bool {
 #[boxed(?Send)]
 async fn run(command: Command, reporter: &mut Reporter) -> Result<u8, OperateError> {
     let has_succeeded = match command {
-        Command::Status(args) => return operate::status::status(&args).await,
+        Command::Status(args) => return operate::inspect::status::status(&args).await,
         Command::List(args) => {
             let server = find_listener(&args.server, None, &args.route).await?;
             operate::list(&server, args.json).await?

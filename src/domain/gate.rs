@@ -19,12 +19,12 @@
 //! # Where the facts come from
 //!
 //! - A repair that needs approval counts the records that its permit does not cover
-//!   (`sync/topics/permit.rs`). The permit of a failover is written when the old cluster returns
-//!   (`sync/topics/role_changes.rs`), within what the failover saw of that cluster
+//!   (`sync/topics/safeguards/permit.rs`). The permit of a failover is written when the old cluster
+//!   returns (`sync/topics/stop/role_changes.rs`), within what the failover saw of that cluster
 //!   (`state_topic::failover_point`). The permit of an operator's command is written after its
 //!   preview (`server/permits.rs`).
-//! - While a repair waits, `sync/topics/early_rescue.rs` saves its records. A note tells `replay`
-//!   whether they have left their topic.
+//! - While a repair waits, `sync/topics/repair/early_rescue.rs` saves its records. A note tells
+//!   `replay` whether they have left their topic.
 //! - A trim removes only offsets that the mirror has compared or written. The comparison fails on a
 //!   client's record below the source's log start offset (`verify/uncompared.rs`).
 //! - A cluster that becomes active records its log start offsets, and the other cluster keeps any

@@ -1,5 +1,5 @@
 //! The JSON output of `describe --groups --json` and `/api/v1/applications`: a mirror's topics and
-//! consumer groups, and the cluster on which each is currently active. `rules::applications` fills
+//! consumer groups, and the cluster on which each is currently active. `rules::consumers` fills
 //! it in.
 
 use std::collections::BTreeMap;

@@ -47,8 +47,10 @@ mod verdict;
 pub use self::depth::Depth;
 pub use self::facts::situation::Measured;
 pub use self::inspector::Inspector;
-pub use self::rules::processes::{blocked_command, blocked_stop, cut_off_process, stopped_process};
-pub use self::rules::slow_partitions::growing_lag;
+pub use self::rules::sites::processes::{
+    blocked_command, blocked_stop, cut_off_process, stopped_process,
+};
+pub use self::rules::topics::slow_partitions::growing_lag;
 pub use self::selected::SwitchVerdict;
 pub use self::stop_verdict::{SourceContact, StopVerdict};
 pub use self::verdict::{

@@ -342,9 +342,9 @@ impl Takeover {
     /// partition, and again before it is elected leader.
     ///
     /// This crate does not judge whether the records may go. The caller has compared the logs, and
-    /// has passed the gate for the offsets `from..end` (`sync/topics/truncate.rs`). This function
-    /// checks that each log still ends at `end`, both first and while truemirror follows it, and
-    /// that tiered storage has none of these offsets.
+    /// has passed the gate for the offsets `from..end` (`sync/topics/repair/truncate.rs`). This
+    /// function checks that each log still ends at `end`, both first and while truemirror follows
+    /// it, and that tiered storage has none of these offsets.
     ///
     /// # Errors
     /// The first error. All partitions have their real brokers again, or [`Takeover::heal`] gives

@@ -13,7 +13,7 @@ use truemirror_config::NamePatterns;
 use truemirror_terminal::arguments::DEFAULT_CONFIG;
 use truemirror_terminal::selection::topic_list;
 
-use super::server::{ServerArgs, duration};
+use super::connection::server::{ServerArgs, duration};
 use super::topics::TopicArgs;
 
 /// Arguments of `status`.

@@ -19,13 +19,13 @@ use truemirror_wire::mirror_rpc::{
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
 use super::arguments::ChangeFlags;
-use super::clusters::Clusters;
-use super::console::{Output, eprint};
-use super::members::{find_mirror, gather};
-use super::messages::refusal;
-use super::server::{OperateError, Server, ServerArgs, ensure_accepted};
-use super::show::{state_of, unresponsive_line};
-use super::target::Target;
+use super::connection::members::{find_mirror, gather};
+use super::connection::messages::refusal;
+use super::connection::server::{OperateError, Server, ServerArgs, ensure_accepted};
+use super::output::clusters::Clusters;
+use super::output::console::{Output, eprint};
+use super::output::show::{state_of, unresponsive_line};
+use super::routing::target::Target;
 use super::topics::{Resolved, resolve};
 
 /// The validation offset of a request that applies to the current state.

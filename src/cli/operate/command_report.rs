@@ -15,10 +15,10 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{CommandResult, ReportCommandRequest};
 
 use super::arguments::RouteArgs;
-use super::invocation::Invocation;
-use super::route::{Route, listener_address};
-use super::server::{OperateError, Server, ServerArgs};
-use super::target::Target;
+use super::connection::invocation::Invocation;
+use super::connection::server::{OperateError, Server, ServerArgs};
+use super::routing::route::{Route, listener_address};
+use super::routing::target::Target;
 use crate::exit;
 
 /// A log filter for the command itself, which shows only errors and the line from

@@ -9,10 +9,10 @@ use truemirror_wire::mirror_rpc::{MirrorRemovals, PermitRepairsResponse};
 
 use super::arguments::RemovalFlags;
 use super::change::{Change, ChangeResponse, TopicCommand};
-use super::console::{confirm, print};
-use super::json;
+use super::connection::server::OperateError;
+use super::output::console::{confirm, print};
+use super::output::json;
 use super::removals::{Previewer, Wording, removal_text};
-use super::server::OperateError;
 
 impl TopicCommand<'_> {
     /// Starts, resumes or recovers topics. Returns true if no topic was rejected.

@@ -15,12 +15,12 @@ use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::FinishMirrorRequest;
 
 use super::arguments::FinishFlags;
-use super::consent::Consent;
-use super::console::{Output, eprint};
-use super::findings;
-use super::server::{OperateError, Server, decode_report};
-use super::summary::{CommandSummary, Outcome, PhaseTime};
-use super::target::Target;
+use super::connection::findings;
+use super::connection::server::{OperateError, Server, decode_report};
+use super::output::consent::Consent;
+use super::output::console::{Output, eprint};
+use super::output::summary::{CommandSummary, Outcome, PhaseTime};
+use super::routing::target::Target;
 
 const NAMED_TOPICS: usize = 20;
 const POLL_PAUSE: Duration = Duration::from_secs(1);

@@ -5,50 +5,20 @@
 //!
 //! A command that fails without returning an error has already printed the reason.
 
-mod applications;
 mod arguments;
-mod causes;
 mod change;
-mod clusters;
 pub(crate) mod command_report;
-mod commit_age;
 mod confirmation;
-mod consent;
-mod console;
-mod dead_process;
-mod deployment;
-mod describe;
-mod epochs;
-mod findings;
+mod connection;
+mod failover;
 pub(crate) mod finish;
-mod follow;
-mod forecast;
-mod invocation;
-mod json;
-mod layout;
-mod list;
-mod members;
-mod messages;
-mod outside_positions;
-mod paragraphs;
-mod question;
+pub(crate) mod inspect;
+mod output;
 mod removals;
-mod roles;
-pub(crate) mod route;
-mod server;
-mod shared_address;
-mod show;
-mod split;
-pub(crate) mod status;
+pub(crate) mod routing;
 mod stop;
-mod stop_preview;
-mod stop_result;
-mod summary;
 mod switch;
-pub(crate) mod target;
 mod topics;
-mod watch;
-mod writable;
 
 use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
 use truemirror_wire::mirror_rpc::{
@@ -61,16 +31,17 @@ pub use self::arguments::{
     StatusArgs, StopArgs, StopFlags, SwitchArgs, SwitchFlags, topic_pattern,
 };
 use self::change::{Change, TopicCommand};
-use self::console::print;
-pub use self::describe::describe;
-pub use self::invocation::Invocation;
-use self::members::gather;
-pub use self::server::{OperateError, ServerArgs, duration};
-use self::server::{Server, ensure_accepted};
-pub use self::stop::stop;
-pub use self::summary::{CommandSummary, Outcome};
+pub use self::connection::invocation::Invocation;
+use self::connection::members::gather;
+pub use self::connection::server::{OperateError, ServerArgs, duration};
+use self::connection::server::{Server, ensure_accepted};
+pub use self::failover::stop;
+pub use self::inspect::describe::describe;
+use self::output::console::print;
+pub use self::output::summary::{CommandSummary, Outcome};
+use self::output::{json, list, show};
+pub use self::routing::target::Target;
 pub use self::switch::{SwitchDetails, switch};
-pub use self::target::Target;
 pub use self::topics::TopicArgs;
 
 /// Prints the mirrors.

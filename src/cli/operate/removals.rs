@@ -15,8 +15,8 @@ use truemirror_wire::mirror_rpc::{
 };
 use truemirror_wire::mirror_rpc::{PermitRepairsRequest, TopicLogEnds};
 
-use super::members::address_of;
-use super::server::{OperateError, Server, ServerArgs};
+use super::connection::members::address_of;
+use super::connection::server::{OperateError, Server, ServerArgs};
 
 /// The maximum number of topics in one request.
 const TOPICS_PER_REQUEST: usize = 50;

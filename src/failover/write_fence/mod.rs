@@ -1,6 +1,6 @@
 //! The write fence of `switch --fence`: an ACL that denies Write on the source topics to everyone
 //! except superusers. This code never touches an ACL that the mirror did not create, or that the
-//! reverse mirror has taken over (`sync/topics/hand_over.rs`).
+//! reverse mirror has taken over (`sync/topics/prepare/hand_over.rs`).
 //!
 //! A fence is noted in the topic's state record before its ACL is created and until after the ACL
 //! is removed. So a crash never leaves an unknown ACL. A job in the mirror's coordinator removes

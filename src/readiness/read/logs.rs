@@ -11,7 +11,7 @@ use super::connections::Readers;
 use crate::facts::details::Details;
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
-use crate::rules::groups::{group_scopes_to_probe, noted_groups, syncs_groups};
+use crate::rules::consumers::groups::{group_scopes_to_probe, noted_groups, syncs_groups};
 use crate::rules::topics::TopicSurvey;
 use crate::rules::wanted::{WantedGroups, needs_all_groups, wanted_groups, wanted_logs};
 

@@ -14,7 +14,7 @@ use truemirror_kafka::offsets::times::{FirstRecord, first_record_since};
 use truemirror_kafka::records::log::Log;
 
 use crate::facts::mirror::MirrorFacts;
-use crate::rules::standby_start::MissingOffsets;
+use crate::rules::standby::standby_start::MissingOffsets;
 
 /// The number of partitions whose retention is checked at the same time.
 const CHECKED_AT_ONCE: usize = 16;

@@ -14,7 +14,7 @@ use truemirror_rescue::replay::{Journal, NamedCluster, ReadUpTo, are_produced_ag
 use super::connections::Readers;
 use crate::facts::details::{ReplayState, RescuedRecords};
 use crate::facts::mirror::{MirrorFacts, sum_of_ends};
-use crate::rules::rescue_topics::RescuedTopics;
+use crate::rules::moves::rescue_topics::RescuedTopics;
 
 /// The time limit for sampling the records of all rescue topics of a mirror.
 const SAMPLING_TIME: Duration = Duration::from_secs(1);

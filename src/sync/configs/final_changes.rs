@@ -9,9 +9,9 @@
 //!    retention, so a failover does not need the source.
 //! 2. The same plan is sent twice: with `validate_only` before a switch stops its topics, and for
 //!    real after the stop. `failover/switch/config_watch.rs` repeats the validation for `status`.
-//! 3. A stopped topic is first made writable (`sync/topics/writable.rs`), and then restored while
-//!    its clients write (`sync/topics/restore.rs`). `domain::topics::restore_order` says which
-//!    configs cannot wait.
+//! 3. A stopped topic is first made writable (`sync/topics/stop/writable.rs`), and then restored
+//!    while its clients write (`sync/topics/stop/restore.rs`). `domain::topics::restore_order` says
+//!    which configs cannot wait.
 //! 4. The configs are read back, and a value that differs becomes a note. `status` reports it. If
 //!    the retention is shorter than it was on the source, a reverse mirror does not follow the
 //!    topic's log start offset.

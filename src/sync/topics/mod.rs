@@ -16,55 +16,28 @@
 //! Records are removed by a repair (`recreate`, `truncate`), and with a kept copy (`kept_copies`).
 //! `unmirrored` follows a topic that is no longer mirrored until its state records end.
 
-mod additions;
 mod batches;
-mod compaction;
 mod context;
-mod create;
 mod describe;
-mod early_rescue;
-mod endings;
+mod discovery;
 mod events;
-mod expired;
-mod failed_over;
-mod finished_names;
-mod hand_over;
-mod hold;
 mod kept_copies;
-mod listing;
 mod others;
-mod overrides;
-mod own_configs;
-mod permit;
+mod prepare;
 mod reasons;
-mod recreate;
-mod repair_facts;
-mod repair_guard;
+mod repair;
 mod requests;
-mod rescue;
-mod restore;
-mod role_changes;
+mod safeguards;
 mod schedule;
-mod selection;
-mod size_limit;
-mod source_id;
-mod source_states;
-mod source_without_ids;
 mod step_error;
 mod steps;
+pub mod stop;
 mod table;
 #[cfg(test)]
 mod tests;
-mod time_limit;
 mod topic;
-mod transactions;
-mod truncate;
 mod turns;
 mod unmirrored;
-pub mod waiting_consumers;
-mod waiting_repairs;
-mod wipes;
-mod writable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,26 +66,26 @@ use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 use truemirror_removal::Settings;
 use truemirror_takeover::Takeover;
 
-use self::additions::Additions;
 use self::context::Context;
 use self::describe::count;
-use self::endings::Endings;
+use self::discovery::selection::Selection;
+use self::discovery::source_id::SourceId;
+use self::discovery::source_states::SourceStates;
 use self::events::{Effect, Effects, Event, Listing, StepResult};
-use self::failed_over::FailedOver;
-use self::finished_names::FinishedNames;
 use self::kept_copies::KeptCopies;
-use self::role_changes::RoleChanges;
+use self::repair::waiting_repairs::WaitingRepairs;
 use self::schedule::{Publication, RETRIES, SourceKnowledge, Timers};
-use self::selection::Selection;
-use self::source_id::SourceId;
-use self::source_states::SourceStates;
 use self::step_error::StepError;
 use self::steps::StepQueue;
+use self::stop::additions::Additions;
+use self::stop::failed_over::FailedOver;
+use self::stop::role_changes::RoleChanges;
 use self::table::TopicTable;
 use self::topic::{FollowUp, Topic, TopicEvent};
 use self::turns::{TurnDecision, Turns};
+use self::unmirrored::endings::Endings;
+use self::unmirrored::finished_names::FinishedNames;
 use self::unmirrored::{SourceTopics, UnmirroredTopics};
-use self::waiting_repairs::WaitingRepairs;
 use crate::access::fences::StandbyFences;
 use crate::groups::LastRound;
 use crate::jobs::context::MirrorContext;
@@ -480,8 +453,9 @@ impl TopicReconciler {
         let limit = knowledge.listing_timeout();
         let context = Arc::clone(&self.context);
         let selector = self.selection.selector().clone();
-        self.effects
-            .push(Effect::run(listing::list(context, selector, limit)));
+        self.effects.push(Effect::run(discovery::listing::list(
+            context, selector, limit,
+        )));
     }
 
     fn handle(&mut self, event: Event) -> Result<(), TopicsError> {
@@ -542,7 +516,8 @@ impl TopicReconciler {
             Event::SourceStatesLoaded => self.schedule.round_within(Duration::ZERO),
             Event::SourceStatesChanged(changes) => {
                 self.on_source_states_changed();
-                self.effects.push(source_states::next_change(changes));
+                self.effects
+                    .push(discovery::source_states::next_change(changes));
             }
         }
 
@@ -691,20 +666,24 @@ impl TopicReconciler {
                 source: Arc::clone(source),
                 destination: Arc::clone(&destination),
             };
-            self.effects
-                .extend(source_without_ids::review(&self.context, listings));
+            self.effects.extend(discovery::source_without_ids::review(
+                &self.context,
+                listings,
+            ));
         }
 
         let context = Arc::clone(&self.context);
         self.effects.push(Effect::run(async move {
             // After an error, the next round tries again.
-            Box::pin(restore::review_mismatches(&context)).await.ok();
+            Box::pin(stop::restore::review_mismatches(&context))
+                .await
+                .ok();
             if let Some(source) = source {
                 let listings = BySide {
                     source,
                     destination,
                 };
-                Box::pin(size_limit::note_excess(&context, listings))
+                Box::pin(stop::size_limit::note_excess(&context, listings))
                     .await
                     .ok();
             }
@@ -1002,7 +981,7 @@ impl TopicReconciler {
 
         let switch = context.states.model().switch(&context.mirror);
         if switch.is_some_and(|switch| switch.lacks_partitions && switch.step < SwitchStep::Stop) {
-            self.schedule.round_within(additions::LISTINGS);
+            self.schedule.round_within(stop::additions::LISTINGS);
             self.schedule.check_after(CHECK_PAUSE);
         }
     }

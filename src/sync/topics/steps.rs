@@ -15,12 +15,12 @@ use truemirror_domain::topics::desired::{TopicAction, TopicEntry, TopicGate};
 use truemirror_domain::types::TopicId;
 
 use super::context::Context;
-use super::create::prepare;
 use super::events::{Event, StepResult, StopPhase, TopicWork};
-use super::hold::hold_or_wait;
-use super::recreate::recreate;
-use super::restore::{StoppedTopics, restore};
-use super::writable::make_writable;
+use super::prepare::create::prepare;
+use super::prepare::hold::hold_or_wait;
+use super::repair::recreate::recreate;
+use super::stop::restore::{StoppedTopics, restore};
+use super::stop::writable::make_writable;
 
 /// How many holds run at the same time. The steps without a queue of their own have a separate
 /// limit of the same size. Concurrent steps combine their requests.

@@ -344,7 +344,7 @@ async fn reading_configs_from_an_unresponsive_source_ends_when_mirroring_is_stop
         let options = context.source.options().clone();
         context.source = Cluster::with_connector(options, Arc::new(Unresponsive)).unwrap();
 
-        let reading = hold::read_original(&context, &name, TopicId([1; 16]), 1);
+        let reading = prepare::hold::read_original(&context, &name, TopicId([1; 16]), 1);
         let outcome = tokio::time::timeout(SECOND, reading).await;
         assert_eq!(outcome.is_err(), waits, "{desired:?}, {state:?}");
     }

@@ -15,7 +15,7 @@ use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::types::TopicPartition;
 
 use crate::facts::mirror::MirrorFacts;
-use crate::rules::clusters::unreachable_after_move;
+use crate::rules::sites::clusters::unreachable_after_move;
 use crate::rules::words::in_words;
 use crate::verdict::{Finding, Severity};
 

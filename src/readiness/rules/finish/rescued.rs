@@ -11,7 +11,7 @@ use truemirror_inventory::ClusterFacts;
 
 use crate::facts::details::ReplayState;
 use crate::facts::mirror::MirrorFacts;
-use crate::rules::rescue_topics::RescuedTopics;
+use crate::rules::moves::rescue_topics::RescuedTopics;
 
 /// The rescue topics on one cluster.
 pub(crate) struct NeededRecords {

@@ -14,8 +14,8 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::GroupState;
 
 use super::scene::{Case, IDS, Scene, assert_cases, reading, record, status, timed_out};
+use crate::rules::consumers::late_groups::late_group_findings;
 use crate::rules::last_look::last_look;
-use crate::rules::late_groups::late_group_findings;
 use crate::rules::unchecked::Unchecked;
 
 fn record_offsets(scene: &mut Scene, own: OwnCommits) {

@@ -27,7 +27,7 @@ use super::scene::{
 };
 use crate::facts::details::{ReplayState, RescuedRecords};
 use crate::rules::mirror::inspect;
-use crate::rules::slow_partitions::growing_lag;
+use crate::rules::topics::slow_partitions::growing_lag;
 
 fn in_initial_sync() -> Scene {
     let mut scene = Scene::healthy();

@@ -7,7 +7,7 @@ use truemirror_domain::side::Side::Destination;
 use truemirror_domain::state_topic::differences::DifferenceKind as Kind;
 
 use super::scene::{Case, Scene, assert_cases, status};
-use crate::rules::read_fence::read_fence_findings;
+use crate::rules::access::read_fence::read_fence_findings;
 
 const GRANTS: &str = "tm All __mirror_state, tm All orders, shop Read orders";
 

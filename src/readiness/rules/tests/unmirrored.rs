@@ -14,9 +14,9 @@ use truemirror_domain::state_topic::unmirrored::{
 use truemirror_domain::types::TopicId;
 
 use super::scene::{Case, IDS, Scene, assert_cases, status};
-use crate::rules::failover_loss::failover_loss;
-use crate::rules::kept_copies::kept_copy_findings;
-use crate::rules::unfenced::unfenced_findings;
+use crate::rules::access::unfenced::unfenced_findings;
+use crate::rules::topics::failover_loss::failover_loss;
+use crate::rules::unmirrored::kept_copies::kept_copy_findings;
 
 fn note(scene: &mut Scene, cause: UnmirroredCause, copy: KeptCopy) {
     scene.note(Note::Unmirrored(Unmirrored {

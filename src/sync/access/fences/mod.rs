@@ -15,7 +15,7 @@
 //!    uses the few filters that `domain::access::deletions` chooses.
 //!
 //! The fence that a switch sets on its source is in `failover/write_fence`. If a switch has left
-//! one here, it is first taken over in `sync/topics/hand_over.rs`.
+//! one here, it is first taken over in `sync/topics/prepare/hand_over.rs`.
 
 mod keeper;
 mod standby;

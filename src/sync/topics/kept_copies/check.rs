@@ -23,8 +23,8 @@ use super::proof::{FreshFacts, delete, surroundings};
 use super::subscribers::{self, Search, Subscribers};
 use crate::topics::context::Context;
 use crate::topics::describe::at_destination;
+use crate::topics::discovery::listing::unknown_topics;
 use crate::topics::events::CopyCheckResult;
-use crate::topics::listing::unknown_topics;
 use crate::topics::step_error::StepError;
 
 /// The number of copies that are checked at the same time. Their ListOffsets requests are batched.

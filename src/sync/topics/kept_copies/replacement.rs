@@ -40,8 +40,8 @@ use super::check::CheckedCopy;
 use super::proof::{FreshFacts, delete};
 use crate::topics::context::Context;
 use crate::topics::describe::{at_destination, count};
-use crate::topics::recreate::LATE_REQUEST_WAIT;
-use crate::topics::rescue::rescue_error;
+use crate::topics::repair::recreate::LATE_REQUEST_WAIT;
+use crate::topics::repair::rescue::rescue_error;
 use crate::topics::step_error::StepError;
 
 /// Saves and deletes the old copy of `topic`. If anything has changed since it was found ready for

@@ -1,0 +1,172 @@
+//! Fetches a mirror's verdict before a `switch` or a failover (`stop`). Also formats its findings,
+//! each with a remedy. The running truemirror process evaluates the clusters; this file does not.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use truemirror_domain::failover::source_liveness::VERDICT_WAIT;
+use truemirror_domain::reasons::Code;
+use truemirror_readiness::{
+    Depth, Finding, Report, Severity, SourceContact, StopVerdict, SwitchVerdict,
+};
+use truemirror_terminal::selection::Selection;
+use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
+
+use super::server::decode_report;
+use super::server::{OperateError, Server, ServerArgs};
+
+/// For a switch, a cluster that has not responded within this time counts as down.
+pub(crate) const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// After this time, a failover proceeds without the verdict.
+const STOP_VERDICT_TIMEOUT: Duration = VERDICT_WAIT.saturating_mul(2);
+
+/// The pause before asking again while a process is still loading the state topic.
+const LOADING_PAUSE: Duration = Duration::from_millis(250);
+
+/// Requests the verdicts of a process. There are none if the process runs an older version.
+pub(crate) async fn request_report(
+    args: &ServerArgs,
+    request: &DescribeReadinessRequest,
+    timeout: Duration,
+) -> Result<Report, OperateError> {
+    let listener = ServerArgs {
+        timeout,
+        ..args.clone()
+    };
+    let server = Server::connect(&listener).await?;
+    let Some(response) = server.call_if_supported("readiness", request).await? else {
+        return Ok(Report::default());
+    };
+
+    decode_report("readiness", args, &response.report)
+}
+
+/// The verdict for a switch. Waits for a process that has just started, because its verdict blocks
+/// the switch until it has loaded its state.
+pub(crate) async fn request_switch_verdict(
+    args: &ServerArgs,
+    mirror: &str,
+    selection: &Selection,
+) -> Result<SwitchVerdict, OperateError> {
+    let request = Depth::Switch.request(Some(mirror), CLUSTER_TIMEOUT);
+    let deadline = Instant::now() + CLUSTER_TIMEOUT;
+    loop {
+        let report = request_report(args, &request, 3 * CLUSTER_TIMEOUT).await?;
+        if !report.is_loading || Instant::now() >= deadline {
+            return Ok(SwitchVerdict::of(report, mirror, |topic| {
+                selection.contains(topic)
+            }));
+        }
+        sleep(LOADING_PAUSE).await;
+    }
+}
+
+/// How long a failover waits for the verdict.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum VerdictUrgency {
+    /// Wait only briefly, because clients are waiting for the failover.
+    Urgent,
+    /// Wait longer: a loss limit depends on the verdict, so a slow cluster must not be mistaken for
+    /// one without problems.
+    Thorough,
+}
+
+pub(crate) async fn request_stop_verdict(
+    args: &ServerArgs,
+    mirror: &str,
+    selection: &Selection,
+    urgency: VerdictUrgency,
+) -> StopVerdict {
+    let (request, timeout) = match urgency {
+        VerdictUrgency::Urgent => {
+            let request = DescribeReadinessRequest {
+                is_urgent: true,
+                ..Depth::Findings.request(Some(mirror), VERDICT_WAIT)
+            };
+            (request, STOP_VERDICT_TIMEOUT)
+        }
+        VerdictUrgency::Thorough => {
+            let request = Depth::Findings.request(Some(mirror), STOP_VERDICT_TIMEOUT);
+            (request, 3 * CLUSTER_TIMEOUT)
+        }
+    };
+
+    let response = request_report(args, &request, timeout.min(args.timeout)).await;
+    match response {
+        Ok(report) => {
+            let is_named = |topic: &str| selection.name_set.contains(topic);
+            let mut verdict =
+                StopVerdict::of(report, mirror, |topic| selection.contains(topic), is_named);
+
+            // The finding about subscribers can be a minute old, and the operator may have stopped
+            // them since. The server reads the groups again for the topics that a failover names.
+            if verdict.contact == SourceContact::Reachable && !selection.has_patterns() {
+                verdict.losses.retain(|finding| {
+                    !finding.is(Code::DeletedTopicInUse) || finding.blocks_switch()
+                });
+            }
+            verdict
+        }
+        // The failover request that follows will hit the same errors and report them.
+        Err(
+            error @ (OperateError::Unreachable { .. }
+            | OperateError::NoCredentials(_)
+            | OperateError::Config(_)),
+        ) => StopVerdict {
+            uncertainty: Some(error.first_line()),
+            ..StopVerdict::default()
+        },
+        Err(error) => {
+            let text = format!(
+                "the mirrored topics could not be checked: {}",
+                error.first_line()
+            );
+            let remedy = "check them afterwards: truemirror status";
+            StopVerdict {
+                losses: vec![Finding::new(
+                    Severity::Note,
+                    Code::NotChecked,
+                    &text,
+                    remedy,
+                )],
+                uncertainty: Some(text),
+                ..StopVerdict::default()
+            }
+        }
+    }
+}
+
+pub(crate) fn warnings(findings: &[Finding]) -> String {
+    labelled("WARNING: ", &without_deletion_advice(findings))
+}
+
+/// By the time the operator follows such advice, the switch or failover has completed, and the
+/// deletion would hit the cluster that the applications now use.
+pub(crate) fn without_deletion_advice(findings: &[Finding]) -> Vec<Finding> {
+    let mut findings = findings.to_vec();
+    for finding in findings.iter_mut().filter(|one| one.advises_deletion) {
+        "for the next step, run: truemirror status".clone_into(&mut finding.remedy);
+    }
+    findings
+}
+
+/// Formats findings as warnings, except for those with the severity `Note`. These keep their NOTE
+/// label from `status`, so that an ordinary switch prints no warning.
+pub(crate) fn warnings_and_notes(findings: Vec<Finding>) -> String {
+    let is_note = |finding: &Finding| finding.severity == Severity::Note;
+    let (notes, others): (Vec<_>, Vec<_>) = findings.into_iter().partition(is_note);
+    warnings(&others) + &labelled("NOTE: ", &notes)
+}
+
+/// Formats each finding with the label as a prefix, and indents its remaining lines.
+pub(crate) fn labelled(label: &str, findings: &[Finding]) -> String {
+    findings
+        .iter()
+        .flat_map(|finding| {
+            let remedy = format!("to do: {}", finding.remedy);
+            let lines = finding.text.lines().chain(remedy.lines());
+            [label.to_owned(), Vec::from_iter(lines).join("\n  ") + "\n"]
+        })
+        .collect()
+}

@@ -1,0 +1,7 @@
+//! `truemirror status` and `truemirror describe`, which show the mirrors and change nothing.
+
+pub(super) mod applications;
+mod commit_age;
+pub(super) mod describe;
+mod roles;
+pub(crate) mod status;

@@ -1,0 +1,312 @@
+//! Formats the first rows of `truemirror status`: which cluster is active, which is the standby,
+//! whether a switch is ready, and what a failover would lose. All facts come from the mirror's
+//! `Verdict`.
+
+use truemirror_domain::reasons::Code;
+use truemirror_readiness::{ClusterState, Finding, LastCommand, Severity, Verdict};
+use truemirror_terminal::output::counted;
+
+use super::commit_age;
+use crate::operate::output::layout::labelled;
+
+const BLOCKED: &str = "blocked";
+
+pub(crate) fn both_active(verdict: &Verdict) -> String {
+    let rows = [
+        labelled("Active", &format!("{}: CONFLICT", both_clusters(verdict))),
+        labelled("Standby", "none"),
+        labelled("Switch", BLOCKED),
+        labelled("Failover", "would not resolve the conflict"),
+    ];
+    rows.join("\n")
+}
+
+/// The row with the number of active topics on each cluster, if both have some.
+pub(crate) fn shares(verdict: &Verdict) -> Option<String> {
+    let mut clusters = [&verdict.source, &verdict.destination];
+    clusters.sort_by_key(|cluster| &cluster.name);
+    if clusters.iter().any(|cluster| cluster.active_topics == 0) {
+        return None;
+    }
+
+    let [first, second] =
+        clusters.map(|cluster| format!("{} active on {}", cluster.active_topics, cluster.name));
+    Some(labelled(
+        "Topics",
+        &format!("{first}, {second}. To list them: truemirror describe --groups"),
+    ))
+}
+
+/// The row about the topics whose mirroring was ended with `truemirror finish`.
+pub(crate) fn finished(verdict: &Verdict) -> Option<String> {
+    let clusters = [&verdict.source, &verdict.destination]
+        .into_iter()
+        .filter(|cluster| cluster.finished_topics > 0);
+    let counts: Vec<_> = clusters
+        .map(|cluster| {
+            format!(
+                "{} on {}",
+                counted(cluster.finished_topics, "topic"),
+                cluster.name
+            )
+        })
+        .collect();
+
+    let mut lines = Vec::from_iter((!counts.is_empty()).then(|| counts.join(", ")));
+    if verdict.is_finished {
+        lines.push(format!(
+            "Nothing is being mirrored any more. To list the cleanup steps, run: truemirror finish \
+             --mirror {}",
+            verdict.mirror
+        ));
+    }
+    (!lines.is_empty()).then(|| labelled("Finished", &lines.join("\n")))
+}
+
+pub(crate) fn direction(verdict: &Verdict) -> String {
+    let Verdict {
+        mirror,
+        source,
+        destination,
+        ..
+    } = verdict;
+    let active = |cluster, topics| {
+        labelled(
+            "Active",
+            &format!("{}, {}", with_health(cluster), counted(topics, "topic")),
+        )
+    };
+    let last = verdict.last_command.as_ref().map(last_command);
+
+    let mut rows = Vec::new();
+    if verdict.stands_by() {
+        let failback = if verdict.topic_prefix.is_empty() {
+            "To prepare for failback, run: truemirror reverse"
+        } else {
+            "Its topics have a prefix, so failback is not possible"
+        };
+        let standby = format!("none: mirror {mirror} is stopped. {failback}");
+        rows.push(active(destination, destination.active_topics));
+        rows.push(labelled("Standby", &standby));
+        rows.extend(last);
+    } else if has_unknown_roles(verdict) {
+        rows.push(labelled("Active", "unknown"));
+        rows.push(labelled("Clusters", &both_clusters(verdict)));
+        rows.push(labelled("Switch", BLOCKED));
+    } else {
+        let standby = match verdict.pair {
+            Some(_) => with_health(destination),
+            None => format!("{} (mirror {mirror})", with_health(destination)),
+        };
+        rows.push(active(
+            source,
+            source.active_topics.max(verdict.topics.len()),
+        ));
+        rows.push(labelled("Standby", &standby));
+        rows.extend(last);
+        rows.push(labelled("Switch", &switch(verdict)));
+        rows.push(labelled("Failover", &failover(verdict)));
+        rows.push(labelled("Groups", &commit_age::in_words(verdict)));
+    }
+    rows.join("\n")
+}
+
+/// Whether it is unknown which cluster of a pair is active. That is so if the state topics that
+/// could be read show no active topic on the source, and an unreachable cluster may know more.
+fn has_unknown_roles(verdict: &Verdict) -> bool {
+    verdict.pair.is_some() && verdict.source.active_topics == 0 && verdict.has(Code::ClusterSilent)
+}
+
+fn both_clusters(verdict: &Verdict) -> String {
+    let mut names = [&verdict.source, &verdict.destination].map(with_health);
+    names.sort();
+    names.join(" and ")
+}
+
+fn with_health(cluster: &ClusterState) -> String {
+    match cluster.answers {
+        Some(false) if cluster.is_hindered => format!("{} (UP, BUT NOT ACCESSIBLE)", cluster.name),
+        Some(false) => format!("{} (UNREACHABLE)", cluster.name),
+        Some(true) | None => cluster.name.clone(),
+    }
+}
+
+fn last_command(LastCommand { kind, to, time }: &LastCommand) -> String {
+    labelled("Last", &format!("{} to {to} at {time}", kind.name()))
+}
+
+fn switch(verdict: &Verdict) -> String {
+    let severities = verdict.findings.iter().map(Finding::severity_for_switch);
+    match severities.min() {
+        Some(Severity::Blocker) => BLOCKED.to_owned(),
+        Some(Severity::Wait) => "not ready yet".to_owned(),
+        _ if excludes_all_topics(verdict) => "is not possible: no topic is mirrored".to_owned(),
+        _ => format!("ready: truemirror switch {}", verdict.flags_for_all()),
+    }
+}
+
+fn excludes_all_topics(verdict: &Verdict) -> bool {
+    verdict.findings.iter().any(|finding| {
+        let is_excluded = |topic| finding.topics.contains(topic);
+        finding.is(Code::NotMirrored) && verdict.topics.iter().all(is_excluded)
+    })
+}
+
+/// The Failover row while the standby is unreachable. A site that comes back alone cannot know
+/// whether the other site became active in the meantime.
+fn failover_without_standby(verdict: &Verdict) -> String {
+    let standby = &verdict.destination.name;
+    let fact = format!("is not possible while {standby} is unreachable");
+
+    match verdict.source.given_name() {
+        Some(active) if verdict.pair.is_some() && verdict.source.answers == Some(true) => format!(
+            "{fact}\n\
+             if {standby} was the active cluster when it went down, run: truemirror failover --to \
+             {active}"
+        ),
+        _ => fact,
+    }
+}
+
+/// The Failover row. It omits the failover command, which the finding about an unreachable cluster
+/// already gives.
+fn failover(verdict: &Verdict) -> String {
+    let standby = &verdict.destination.name;
+    if verdict.destination.answers == Some(false) {
+        return failover_without_standby(verdict);
+    }
+
+    let loss = match &verdict.loss {
+        Some(loss) if loss.most_records == Some(0) => "would lose no records".to_owned(),
+        Some(loss) => format!("would lose {}", loss.text),
+        None => loss_by_older_version(verdict),
+    };
+    if verdict.has(Code::NoProcess) {
+        format!("requires truemirror to be running at {standby}, and {loss}")
+    } else {
+        loss
+    }
+}
+
+/// Version 0.3.0 reports only the difference between the end offsets, which does not prove that the
+/// logs match.
+fn loss_by_older_version(verdict: &Verdict) -> String {
+    if verdict.findings.iter().any(Finding::leaves_topics_out) {
+        return "would leave topics behind".to_owned();
+    }
+
+    match verdict.lag.and_then(|lag| usize::try_from(lag).ok()) {
+        Some(lag) => format!(
+            "would lose {}, judging by the end offsets (the process runs an older version, which \
+             does not compare records)",
+            counted(lag, "record")
+        ),
+        None => "would lose an unknown number of records".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use truemirror_readiness::CommandKind;
+
+    use super::*;
+
+    #[test]
+    fn the_lag_reported_by_an_older_version_is_shown_as_the_failover_loss() {
+        let undecided = Finding::new(Severity::Blocker, Code::Undecided, "", "");
+        for (lag, findings, words) in [
+            (
+                Some(7),
+                vec![],
+                "would lose 7 records, judging by the end offsets",
+            ),
+            (Some(0), vec![undecided], "would leave topics behind"),
+            (None, vec![], "an unknown number of records"),
+        ] {
+            let text = direction(&Verdict {
+                lag,
+                findings,
+                ..Verdict::default()
+            });
+            assert!(text.contains(words), "{text}");
+        }
+    }
+
+    /// A healthy pair after a failover to the cluster `us`.
+    fn pair() -> Verdict {
+        let cluster = |name: &str, active_topics| ClusterState {
+            name: name.to_owned(),
+            answers: Some(true),
+            active_topics,
+            ..ClusterState::default()
+        };
+        Verdict {
+            pair: Some("eu-to-us".to_owned()),
+            source: cluster("us", 2),
+            destination: cluster("eu", 0),
+            copies_commits: Some(true),
+            last_command: Some(LastCommand {
+                kind: CommandKind::Failover,
+                to: "us".to_owned(),
+                time: "2026-12-31T00:55:44Z".to_owned(),
+            }),
+            ..Verdict::default()
+        }
+    }
+
+    fn add_blocker(verdict: &mut Verdict, code: Code) {
+        verdict.findings = vec![Finding::new(Severity::Blocker, code, "", "")];
+    }
+
+    #[test]
+    fn status_rows_describe_healthy_unreachable_and_blocked_clusters() {
+        let cases: [(fn(&mut Verdict), _); 9] = [
+            (
+                |_| {},
+                "Standby   eu\nLast      failover to us at 2026-12-31T00:55:44Z\n",
+            ),
+            (
+                |_| {},
+                "on eu may be stale: truemirror has not checked them yet",
+            ),
+            (
+                |pair| pair.destination.answers = Some(false),
+                "Failover  is not possible while eu is unreachable\n",
+            ),
+            (
+                |pair| pair.source.answers = Some(false),
+                "on eu may be stale: us is unreachable",
+            ),
+            (
+                |pair| pair.copies_commits = Some(false),
+                "Groups    consumer offsets are not synced to eu",
+            ),
+            (
+                |pair| pair.copies_commits = None,
+                "on eu may be stale: run this command there to check them",
+            ),
+            (
+                |pair| add_blocker(pair, Code::NoProcess),
+                "Failover  requires truemirror to be running at eu",
+            ),
+            (
+                |pair| add_blocker(pair, Code::TopicPaused),
+                "on eu may be stale: not all topics are being mirrored",
+            ),
+            (
+                |pair| {
+                    pair.source.active_topics = 0;
+                    add_blocker(pair, Code::ClusterSilent);
+                },
+                "Active    unknown\nClusters  eu and us\n",
+            ),
+        ];
+        for (change, expected) in cases {
+            let mut verdict = pair();
+            change(&mut verdict);
+
+            let text = direction(&verdict);
+            assert!(text.contains(expected), "{expected} in {text}");
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! The readiness rules for ACLs: the permissions that applications need after a switch, and the
+//! fences that keep them off the standby.
+
+pub(crate) mod kept_acls;
+pub(crate) mod narrowed_acls;
+pub(crate) mod old_fences;
+pub(crate) mod permissions;
+pub(crate) mod read_fence;
+pub(crate) mod unfenced;

@@ -1,0 +1,130 @@
+//! The readiness rule for mirrored topics that applications can still write to on the standby,
+//! although `fence_standby` is set. It explains why the write fence is missing.
+
+use std::sync::Arc;
+
+use truemirror_domain::access::acls::Operation;
+use truemirror_domain::access::authorizer::Decision;
+use truemirror_domain::failback::planner::NoStandby;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::topics::write_fence::{ClusterAcls, Identity, NAME_PRINCIPALS, denial};
+
+use crate::facts::mirror::MirrorFacts;
+use crate::rules::topics::TopicSurvey;
+use crate::rules::words::in_words;
+use crate::verdict::{Finding, Severity};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MissingFenceCause {
+    /// An ACL allows all users to write, or the ACLs do not distinguish truemirror from the
+    /// producers.
+    UnnamedWriters,
+    /// The topic has no ACL, on a cluster that may then allow everybody to write.
+    NoAcl,
+    /// No switch or failover has made the destination the standby for this topic, so a fence could
+    /// lock out an application that belongs there.
+    NoCommand,
+    /// Nothing prevents the fence, but truemirror has not created it yet.
+    NotApplied,
+}
+
+pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Finding> {
+    let shares_policy = facts.is_local || facts.setup.fences_standby.is_some();
+    let rules = facts
+        .destination
+        .access
+        .value()
+        .and_then(|access| access.acls.as_ref());
+    let Some(rules) = rules.filter(|_| shares_policy && facts.setup.mirror.policy.fence_standby)
+    else {
+        return Vec::new();
+    };
+
+    let acls = ClusterAcls::new(rules.clone());
+    let causes: Vec<_> = survey
+        .mirrored()
+        .into_iter()
+        .filter_map(|topic| Some((topic, missing_fence_cause(facts, &acls, topic)?)))
+        .collect();
+
+    let findings = [
+        MissingFenceCause::UnnamedWriters,
+        MissingFenceCause::NoAcl,
+        MissingFenceCause::NoCommand,
+        MissingFenceCause::NotApplied,
+    ]
+    .map(|missing| {
+        let topics = causes.iter().filter(|(_, of_topic)| *of_topic == missing);
+        let topics: Vec<_> = topics.map(|(topic, _)| Arc::clone(topic)).collect();
+        (!topics.is_empty()).then(|| finding(facts, missing, &topics))
+    });
+    findings.into_iter().flatten().collect()
+}
+
+fn missing_fence_cause(
+    facts: &MirrorFacts<'_>,
+    acls: &ClusterAcls,
+    topic: &Arc<str>,
+) -> Option<MissingFenceCause> {
+    if acls.has_fence(topic) {
+        return None;
+    }
+
+    let settings = facts.details.authorizers.destination.value();
+    let is_closed = settings.is_some_and(|settings| settings.without_acl == Decision::Denied);
+    if !is_closed && acls.on_topic(topic).is_empty() {
+        return Some(MissingFenceCause::NoAcl);
+    }
+
+    let own_principal = facts.destination.tools.own_principal();
+    let identity = Identity {
+        state_topic: &facts.setup.state_topic,
+        principal: own_principal.as_deref(),
+        is_superuser: false,
+    };
+    let writers = acls.applications(topic, Operation::Write, identity);
+    if writers.has_unnamed {
+        return Some(MissingFenceCause::UnnamedWriters);
+    }
+
+    let on_topic = acls.on_topic(topic);
+    let is_denied = |principal| on_topic.contains(&&denial(topic, principal));
+    let planned = facts.plan.and_then(|plan| plan.topics.get(topic));
+    match planned.map(|planned| planned.fence) {
+        _ if writers.named.iter().all(is_denied) => None,
+        Some(Err(NoStandby::NoCommand)) => Some(MissingFenceCause::NoCommand),
+        _ => Some(MissingFenceCause::NotApplied),
+    }
+}
+
+fn finding(facts: &MirrorFacts<'_>, missing: MissingFenceCause, topics: &[Arc<str>]) -> Finding {
+    let destination = facts.destination.name();
+    let (cause, remedy) = match missing {
+        MissingFenceCause::UnnamedWriters => (
+            "the ACLs do not distinguish the producers from truemirror".to_owned(),
+            NAME_PRINCIPALS,
+        ),
+        MissingFenceCause::NoAcl => (
+            "with allow.everyone.if.no.acl.found=true, everyone can write to a topic without ACLs"
+                .to_owned(),
+            "grant access to the topic's clients and to truemirror",
+        ),
+        MissingFenceCause::NoCommand => (
+            format!(
+                "applications may be using other topics on {destination}, and no switch or \
+                 failover says where these belong"
+            ),
+            "make sure that no producer writes there until all topics are active on one cluster",
+        ),
+        MissingFenceCause::NotApplied => (
+            "truemirror has not created the deny ACLs yet".to_owned(),
+            "wait a minute. If this persists, find the cause with: truemirror check",
+        ),
+    };
+
+    let text = format!(
+        "{destination} has no write fence for {}\n{cause}",
+        in_words(topics)
+    );
+    Finding::new(Severity::Note, Code::NotFenced, text, remedy).about(topics)
+}

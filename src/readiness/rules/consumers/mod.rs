@@ -1,0 +1,9 @@
+//! The readiness rules for consumer groups: their offsets on both clusters, and the cluster on
+//! which each is active.
+
+pub(crate) mod applications;
+pub(crate) mod groups;
+pub(crate) mod late_groups;
+pub(crate) mod left_groups;
+pub(crate) mod pending_offsets;
+pub(crate) mod skips;
