@@ -502,7 +502,7 @@ impl MirrorBuilder<'_> {
             wall_clock_ms,
             states: context.states.clone(),
             group: self.process.group.clone(),
-            unfenced_wait: self.config.group.session_timeout + DRAIN,
+            wait_without_barrier: self.config.group.session_timeout + DRAIN,
             takeover,
             stop: context.stop.clone(),
         }

@@ -219,7 +219,7 @@ async fn append_once(
                 return Err("another producer is writing to it".to_owned());
             }
             Standing::Ready { .. } => match appender.append(records.to_vec()).await {
-                Appended::Yes { .. } | Appended::Doubt => {}
+                Appended::Yes { .. } | Appended::Uncertain => {}
                 Appended::Failed(failure) => return Err(failure.to_string()),
                 Appended::Impossible(error) => return Err(error.to_string()),
             },

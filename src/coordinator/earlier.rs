@@ -132,7 +132,7 @@ impl Earlier<'_> {
         let index = partition.partition;
         let mut turns = self.find_turns(topic, ids, index..index.saturating_add(1));
 
-        let reverse = known.fact.filter(|fact| {
+        let reverse = known.newest_turn.filter(|fact| {
             fact.author == Author::Reverse && ids_of(&fact.history) == ids.reversed()
         });
         turns.by_partition.entry(index).or_default().extend(reverse);
@@ -155,7 +155,7 @@ impl Earlier<'_> {
         let key = MirrorPartition::new(self.mirror, topic, index);
         let of_other_direction = candidates
             .iter_mut()
-            .filter(|fact| fact.author == Author::Reverse);
+            .filter(|turn| turn.author == Author::Reverse);
         for AuthoredTurn { history, .. } in of_other_direction {
             let copy_start = self.there.map_or(0, |(there, _)| {
                 there.first_offset(&key.partition, ids_of(history))
@@ -327,8 +327,8 @@ mod tests {
             }
         }
 
-        /// Records that a turn with the number `round` has ended for partition 0 of the topic `t`.
-        fn stop(&mut self, mirror: &str, ids: (TopicId, TopicId), round: i32, copied_end: i64) {
+        /// Records that the turn with this `number` has ended for partition 0 of the topic `t`.
+        fn stop(&mut self, mirror: &str, ids: (TopicId, TopicId), number: i32, copied_end: i64) {
             let mirror = mirror.into();
             let topic = "t".into();
             self.write(|draft| {
@@ -343,7 +343,7 @@ mod tests {
                 stopped.unwrap();
                 let write = PartitionWrite {
                     history: Some(History {
-                        round,
+                        number,
                         copied_end,
                         source_epoch: LeaderEpoch(0),
                         log_end: Some(copied_end + 1),
@@ -371,7 +371,7 @@ mod tests {
         };
         let shared = earlier.shared(&"t".into(), source, B, 2).into_iter();
         shared
-            .map(|one| (one.below, one.fact.map(|fact| fact.author)))
+            .map(|one| (one.shared_end, one.newest_turn.map(|turn| turn.author)))
             .collect()
     }
 

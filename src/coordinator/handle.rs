@@ -64,9 +64,9 @@ pub type ReadResponse =
 #[derive(Clone, Debug)]
 pub(super) struct ShardHandle {
     pub(super) requests: mpsc::Sender<actor::Request>,
-    /// [How often](truemirror_kafka::membership::Membership::gaps) this process may have missed a
-    /// generation of the group, as counted when the actor started. If the count has risen since,
-    /// another process may have coordinated the partition in between.
+    /// [How often](truemirror_kafka::membership::Membership::missed_generations) this process may
+    /// have missed a generation of the group, as counted when the actor started. If the count has
+    /// risen since, another process may have coordinated the partition in between.
     pub(super) missed_generations: u64,
 }
 

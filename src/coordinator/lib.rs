@@ -422,7 +422,7 @@ impl Coordinators {
         stop: &CancellationToken,
     ) {
         let own = &current.state;
-        let missed_generations = current.gaps;
+        let missed_generations = current.missed_generations;
         let mut shards = BTreeMap::clone(&self.shards.borrow());
         shards.retain(|index, _| own.contains(index));
         let stays = |index| {
@@ -496,7 +496,8 @@ impl Coordinators {
             // before the lease is renewed. So a renewed lease is never seen together with the old
             // count.
             may_decide: Box::new(move || {
-                group.lease().may_decide() && group.membership().borrow().gaps == missed_generations
+                group.lease().may_decide()
+                    && group.membership().borrow().missed_generations == missed_generations
             }),
             report_loaded: Box::new(move |is_loaded| {
                 loaded.send_if_modified(|indexes| {
@@ -642,7 +643,7 @@ mod tests {
         let mut reconcile = |missed_generations| {
             let now = Membership {
                 state: [0].into(),
-                gaps: missed_generations,
+                missed_generations,
                 ..Membership::default()
             };
             coordinators.reconcile_actors(

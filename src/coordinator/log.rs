@@ -83,7 +83,7 @@ pub(super) enum LogError {
         source: ClusterError,
     },
     #[error("the outcome of an append to state partition {partition} is unknown")]
-    Doubt { partition: TopicPartition },
+    Uncertain { partition: TopicPartition },
 }
 
 fn remedy(code: ErrorCode) -> &'static str {
@@ -263,8 +263,8 @@ impl StateLog {
                     }
                 }
                 Appended::Failed(failure) => return Err(self.append_error(failure)),
-                Appended::Doubt | Appended::Impossible(_) => {
-                    return Err(LogError::Doubt {
+                Appended::Uncertain | Appended::Impossible(_) => {
+                    return Err(LogError::Uncertain {
                         partition: self.partition.clone(),
                     });
                 }
@@ -280,7 +280,7 @@ impl StateLog {
         match self.appender.read_broker_clock(producer).await {
             BrokerTime::Known(time_ms) => Ok(Some(time_ms)),
             BrokerTime::Unknown => Ok(None),
-            BrokerTime::Doubt => Err(LogError::Doubt {
+            BrokerTime::Uncertain => Err(LogError::Uncertain {
                 partition: self.partition.clone(),
             }),
         }

@@ -17,7 +17,7 @@ use truemirror_wire::mirror_rpc::{
     WriteMirrorStatesPartitionResult, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
     WriteMirrorStatesTopic,
 };
-use truemirror_wire::state_record::{divergence, doubts};
+use truemirror_wire::state_record::{data_loss, divergence};
 
 use super::{ReadResponse, Unavailable, WriteResponse};
 
@@ -103,21 +103,21 @@ pub(super) fn write_request(
             state_epoch: write.expected_state_epoch.unwrap_or(-1),
             error_message: write.error_message.clone(),
             last_mirror_offset: last.map_or(-1, |last| last.last_mirror_offset),
-            adopted_below: write.adopted_below.unwrap_or(-1),
+            adopted_below: write.adopted_end.unwrap_or(-1),
             producer_generation: write.producer_generation.unwrap_or(-1),
             retry_attempt: write.retry_attempt.unwrap_or(-2),
             diverged_topic_id: diverged_topic_id(write.divergence),
             diverged_at: write.divergence.map_or(-1, |divergence| divergence.offset),
             gap_from: write
-                .doubts
-                .map_or(-2, |doubts| doubts.gap.map_or(-1, |(from, _)| from)),
+                .data_loss
+                .map_or(-2, |data_loss| data_loss.gap.map_or(-1, |(from, _)| from)),
             gap_end: write
-                .doubts
-                .and_then(|doubts| doubts.gap)
+                .data_loss
+                .and_then(|data_loss| data_loss.gap)
                 .map_or(-1, |(_, end)| end),
             uncertain_from: write
-                .doubts
-                .and_then(|doubts| doubts.uncertain_from)
+                .data_loss
+                .and_then(|data_loss| data_loss.uncertain_from)
                 .unwrap_or(-1),
             history: write.history.map(Into::into).unwrap_or_default(),
             fill_stage: write.fill_stage.map_or(-1, FillStage::number),
@@ -202,10 +202,10 @@ fn read_state(response: ReadMirrorStatesPartitionResult) -> ReadResponse {
         retry_attempt: response.retry_attempt,
         error_message: response.error_message,
         state_epoch: response.state_epoch,
-        adopted_below: response.adopted_below,
+        adopted_end: response.adopted_below,
         producer_generation: response.producer_generation,
         divergence: divergence(response.diverged_topic_id, response.diverged_at),
-        doubts: doubts(response.gap_from, response.gap_end, response.uncertain_from),
+        data_loss: data_loss(response.gap_from, response.gap_end, response.uncertain_from),
         fill_stage: FillStage::from_number(response.fill_stage),
     };
 
@@ -233,13 +233,13 @@ pub fn read_result(index: i32, response: ReadResponse) -> ReadMirrorStatesPartit
                 state_epoch,
                 error_message: value.error_message,
                 last_mirror_offset: last.map_or(-1, |last| last.last_mirror_offset),
-                adopted_below: value.adopted_below,
+                adopted_below: value.adopted_end,
                 producer_generation: value.producer_generation,
                 diverged_topic_id: diverged_topic_id(value.divergence),
                 diverged_at: value.divergence.map_or(-1, |divergence| divergence.offset),
-                gap_from: value.doubts.gap.map_or(-1, |(from, _)| from),
-                gap_end: value.doubts.gap.map_or(-1, |(_, end)| end),
-                uncertain_from: value.doubts.uncertain_from.unwrap_or(-1),
+                gap_from: value.data_loss.gap.map_or(-1, |(from, _)| from),
+                gap_end: value.data_loss.gap.map_or(-1, |(_, end)| end),
+                uncertain_from: value.data_loss.uncertain_from.unwrap_or(-1),
                 fill_stage: value.fill_stage.number(),
             }
         }
@@ -287,11 +287,11 @@ pub fn write_of(partition: &WriteMirrorStatesPartition) -> Option<PartitionWrite
             LeaderEpoch(partition.last_mirror_epoch),
             partition.last_mirror_offset,
         ),
-        adopted_below: (partition.adopted_below >= 0).then_some(partition.adopted_below),
+        adopted_end: (partition.adopted_below >= 0).then_some(partition.adopted_below),
         producer_generation: (partition.producer_generation >= 0)
             .then_some(partition.producer_generation),
-        doubts: (partition.gap_from >= -1).then(|| {
-            doubts(
+        data_loss: (partition.gap_from >= -1).then(|| {
+            data_loss(
                 partition.gap_from,
                 partition.gap_end,
                 partition.uncertain_from,
@@ -328,10 +328,10 @@ mod tests {
                 error_message: Some("why".into()),
                 retry_attempt: Some(-1),
                 last_mirror: last_mirror(LeaderEpoch(3), 7),
-                adopted_below: Some(0),
+                adopted_end: Some(0),
                 producer_generation: Some(2),
                 divergence: divergence(TopicId([7; 16]), -1),
-                doubts: Some(doubts(1, 2, 3)),
+                data_loss: Some(data_loss(1, 2, 3)),
                 fill_stage: Some(FillStage::None),
             },
         ];
@@ -373,7 +373,7 @@ mod tests {
             state: PartitionState::Failed,
             state_epoch: 9,
             divergence: divergence(TopicId([7; 16]), 12),
-            doubts: doubts(4, 8, -1),
+            data_loss: data_loss(4, 8, -1),
             fill_stage: FillStage::Filling,
             ..PartitionValue::default()
         };

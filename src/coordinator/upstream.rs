@@ -120,8 +120,10 @@ impl Upstream {
                 model.partition(&MirrorPartition::new(name, topic, index))
             });
             let state = states.find(|value| value.state != PartitionState::Stopped);
-            match Successor::of(common.fact, state.as_ref()) {
-                Successor::HasReturned if is_finished_here => Successor::NotMirroring(common.below),
+            match Successor::of(common.newest_turn, state.as_ref()) {
+                Successor::HasReturned if is_finished_here => {
+                    Successor::NotMirroring(common.shared_end)
+                }
                 successor => successor,
             }
         });

@@ -93,9 +93,8 @@ pub enum FillStage {
     /// The log has no such fillers.
     #[default]
     None,
-    /// A gap is being filled like a lead-in, with empty records that a trim then removes. The name
-    /// is released.
-    Prefix,
+    /// A gap is being filled like a lead-in, with empty records that a trim then removes.
+    Gap,
     /// Holes are filled in bulk.
     Filling,
     /// The holes are filled. One more append must roll the last segment that has fillers, because
@@ -115,7 +114,7 @@ impl FillStage {
     pub const fn number(self) -> i8 {
         match self {
             Self::None => 0,
-            Self::Prefix => 1,
+            Self::Gap => 1,
             Self::Filling => 2,
             Self::Closing => 3,
             Self::Cleaning => 4,
@@ -127,7 +126,7 @@ impl FillStage {
     pub const fn from_number(number: i8) -> Self {
         match number {
             0 => Self::None,
-            1 => Self::Prefix,
+            1 => Self::Gap,
             2 => Self::Filling,
             3 => Self::Closing,
             _ => Self::Cleaning,

@@ -49,7 +49,7 @@ pub struct RecreationCheck<'c> {
 struct MirroredLog {
     destination_id: TopicId,
     /// Below this offset, the records of the destination's clients were found equal too.
-    adopted_below: i64,
+    adopted_end: i64,
 }
 
 impl RecreationCheck<'_> {
@@ -78,7 +78,7 @@ impl RecreationCheck<'_> {
                     logs: self.logs_of(&name, log.destination_id),
                     copy: copy.clone(),
                     original: *originals.require(&name)?,
-                    adopted_below: log.adopted_below,
+                    adopted_end: log.adopted_end,
                 })
             });
             comparisons.push(async move {
@@ -113,11 +113,11 @@ impl RecreationCheck<'_> {
                 // have used both clusters. That calls for a repair, and is no recreation.
                 if let Some(value) = self.states.partition(&key)
                     && value.state != PartitionState::Stopped
-                    && value.adopted_below >= 0
+                    && value.adopted_end >= 0
                 {
                     let log = MirroredLog {
                         destination_id,
-                        adopted_below: value.adopted_below,
+                        adopted_end: value.adopted_end,
                     };
                     logs.insert(key.partition, log);
                 }
@@ -155,7 +155,7 @@ struct OldestRecords {
     /// The start and the high watermark of the copy.
     copy: RangeInclusive<i64>,
     original: SourceOffsets,
-    adopted_below: i64,
+    adopted_end: i64,
 }
 
 impl OldestRecords {
@@ -185,7 +185,7 @@ impl OldestRecords {
                 return Ok(false);
             };
             // A client has written to the standby, which says nothing about the source.
-            if !is_of_truemirror(copied.producer_id) && offset >= self.adopted_below {
+            if !is_of_truemirror(copied.producer_id) && offset >= self.adopted_end {
                 return Ok(false);
             }
             if offset >= self.original.log_end {

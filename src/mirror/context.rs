@@ -65,11 +65,10 @@ pub struct MirrorParts {
     /// The group through which the truemirror processes share partitions. It tells which partitions
     /// are assigned to this process.
     pub group: GroupHandle,
-    /// Stopping a partition can require an epoch barrier, which this released name calls a fence.
-    /// If the destination rejects the barrier, the partition waits this long instead. After this
-    /// time, a process that mirrored it earlier and has missed that it was stopped no longer
-    /// appends.
-    pub unfenced_wait: Duration,
+    /// Stopping a partition can require an epoch barrier. If the destination rejects the barrier,
+    /// the partition waits this long instead. After this time, a process that mirrored it earlier
+    /// and has missed that it was stopped no longer appends.
+    pub wait_without_barrier: Duration,
     /// Joins the destination cluster as a broker, to lead partitions and skip their empty offsets.
     /// `None` without `[destination.takeover]`.
     pub takeover: Option<Takeover>,

@@ -99,7 +99,7 @@ pub fn parts(
         wall_clock_ms: || 1_700_000_000_000,
         states,
         group,
-        unfenced_wait: DRAIN,
+        wait_without_barrier: DRAIN,
         takeover: None,
         stop: CancellationToken::new(),
     };

@@ -2,12 +2,11 @@
 //! filled with empty records, which a trim then removes. The same method fills the lead-in of a new
 //! topic.
 //!
-//! [`FillStage::Prefix`], which despite its released name stands for a gap, is saved in the state
-//! topic before the first empty record is written. The partition then compares both logs again,
-//! finds that the source's log starts after the end of the destination's, and fills the offsets in
-//! between like a lead-in. Any process that continues the partition later would do the same. The
-//! stage is removed after the trim, before the first real record is appended or the partition
-//! becomes STOPPED.
+//! [`FillStage::Gap`] is saved in the state topic before the first empty record is written. The
+//! partition then compares both logs again, finds that the source's log starts after the end of the
+//! destination's, and fills the offsets in between like a lead-in. Any process that continues the
+//! partition later would do the same. The stage is removed after the trim, before the first real
+//! record is appended or the partition becomes STOPPED.
 
 use std::ops::Range;
 
@@ -115,13 +114,13 @@ pub(crate) fn delays_appends(
 ) -> bool {
     let key = partition.key();
     let stage = partition.fill_stage();
-    if partition.state().prefix().is_some() {
+    if partition.state().lead_in().is_some() {
         // The source's log start offset may have advanced, which widens the gap. The wider gap must
         // be saved in the state topic before it is filled.
-        return stage == FillStage::Prefix && partition.recorded().may_lack_gap();
+        return stage == FillStage::Gap && partition.recorded().may_lack_gap();
     }
 
-    if stage == FillStage::Prefix {
+    if stage == FillStage::Gap {
         effects.schedule(key, PartitionAction::Copy);
         return true;
     }
@@ -160,17 +159,17 @@ pub(crate) fn delays_appends(
         // Wait until the mirrored records are replicated. If a leader election lost some of them,
         // empty records would take their offsets.
         Trim::Idle if !partition.is_replicated() => {}
-        Trim::Idle if is_trimmed => partition.write_fill_stage(FillStage::Prefix, cx, effects),
+        Trim::Idle if is_trimmed => partition.write_fill_stage(FillStage::Gap, cx, effects),
         Trim::Idle => effects.schedule(key, PartitionAction::Trim),
     }
     true
 }
 
-/// Removes `FillStage::Prefix` from the state topic once the destination's log starts where the
+/// Removes `FillStage::Gap` from the state topic once the destination's log starts where the
 /// source's log starts, which means that the empty records are gone.
 pub(super) fn finish(partition: &mut Partition, cx: &Context, effects: &mut Effects) {
-    if partition.fill_stage() != FillStage::Prefix
-        || !matches!(partition.state(), State::Aligning { prefix: None, .. })
+    if partition.fill_stage() != FillStage::Gap
+        || !matches!(partition.state(), State::Aligning { lead_in: None, .. })
         || partition.machine().cursor().is_none()
     {
         return;
@@ -212,7 +211,7 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
         (OwnEnd::Reading, _) | (_, None) => {}
         (_, Some(broker)) => {
             partition.gap_mut().set_own_end(OwnEnd::Reading);
-            let range = partition.recorded().value().adopted_below.max(0)..end;
+            let range = partition.recorded().value().adopted_end.max(0)..end;
             let key = partition.key();
             let TimedCluster { cluster, timeout } = cx.destination();
             effects.send(async move {

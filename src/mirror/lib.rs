@@ -825,7 +825,7 @@ impl Mirror {
             partition.on(Event::SourceLeader { unconfirmed_since }, cx, effects);
             // Retry filling offsets that have no record on the source. The process may not have
             // been allowed to fill them earlier.
-            if partition.queue().next_hole().is_some() || partition.state().prefix().is_some() {
+            if partition.queue().next_hole().is_some() || partition.state().lead_in().is_some() {
                 effects.schedule(partition.key(), PartitionAction::Append);
             }
         });

@@ -18,8 +18,8 @@ use truemirror_kafka::membership::{GroupHandle, Membership, boot_time};
 #[derive(Clone, Debug)]
 pub(crate) struct Ownership {
     group: GroupHandle,
-    /// The value of [`Membership::gaps`] during this period. Any other value means that it has
-    /// ended.
+    /// The value of [`Membership::missed_generations`] during this period. Any other value means
+    /// that it has ended.
     missed_generations: u64,
     /// The time of the last contact with the group before the process was last suspended.
     frozen_after: Option<Duration>,
@@ -72,7 +72,7 @@ impl Members {
 
 impl Ownership {
     pub(crate) fn new(group: GroupHandle) -> Self {
-        let missed_generations = group.membership().borrow().gaps;
+        let missed_generations = group.membership().borrow().missed_generations;
         Self {
             group,
             missed_generations,
@@ -96,7 +96,8 @@ impl Ownership {
             && contact
                 .is_some_and(|at| boot_time().saturating_sub(at) < lease.limit() + LEASE_GRACE);
 
-        let is_unbroken = self.group.membership().borrow().gaps == self.missed_generations;
+        let is_unbroken =
+            self.group.membership().borrow().missed_generations == self.missed_generations;
         if is_unbroken && has_lease {
             AppendPermission::All
         } else if is_unbroken && is_in_grace {
@@ -110,13 +111,14 @@ impl Ownership {
     pub(crate) fn owns(&self, partition: &TopicPartition) -> bool {
         // Read the lease before the membership, for the same reason as in `append_permission`.
         self.group.may_decide(partition)
-            && self.group.membership().borrow().gaps == self.missed_generations
+            && self.group.membership().borrow().missed_generations == self.missed_generations
     }
 
     /// Takes a new membership. True if a generation may have been missed: then the caller must
     /// forget what it knows of its partitions.
     pub(crate) fn renew(&mut self, membership: &Membership) -> bool {
-        std::mem::replace(&mut self.missed_generations, membership.gaps) != membership.gaps
+        std::mem::replace(&mut self.missed_generations, membership.missed_generations)
+            != membership.missed_generations
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tracing::{error, info};
 use truemirror_domain::fill::{FillStage, Method};
 use truemirror_domain::gate::Clearance;
-use truemirror_domain::partition::{Beginning, Cause, Event, Prefix, Trim};
+use truemirror_domain::partition::{Beginning, Cause, Event, LeadIn, Trim};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -62,7 +62,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     // With the `takeover` method, truemirror skips the lead-in. That costs the same for any size,
     // so `prefix_limit` does not apply.
     let skips_by_takeover = cx.parts.config.fill.method == Method::Takeover;
-    let is_gap = partition.fill_stage() == FillStage::Prefix;
+    let is_gap = partition.fill_stage() == FillStage::Gap;
 
     let state = partition.state();
     let beginning = if is_gap {
@@ -80,7 +80,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
                 return;
             }
         }
-        Beginning::Prefix {
+        Beginning::LeadIn {
             offsets,
             end_offset: start,
         } if !is_gap && !skips_by_takeover && offsets > limit => {
@@ -98,7 +98,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
             );
             return partition.fail("prefix", reason, Cause::Permanent, cx, effects);
         }
-        Beginning::Prefix {
+        Beginning::LeadIn {
             offsets,
             end_offset,
         } => {
@@ -116,7 +116,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
             if is_gap && !is_new {
                 partition.widen_gap(cursor, end_offset, cx, effects);
             }
-            let lead_in = Prefix {
+            let lead_in = LeadIn {
                 first_offset: cursor,
                 begun_at: Instant::now(),
                 end_offset,
@@ -222,7 +222,7 @@ impl Trimmer {
         let topic = &partition.name().topic;
         let event = match outcome {
             Ok(start) => {
-                let lead_in = partition.state().prefix();
+                let lead_in = partition.state().lead_in();
                 if lead_in.is_some_and(|lead_in| start >= lead_in.end_offset) {
                     self.denied.remove(topic);
                 }
@@ -374,7 +374,9 @@ pub(crate) fn find_missed_deletions(
         let recorded = partition.recorded();
         let labels = [&*cx.name, &name.topic, &name.partition.to_string()];
         let gauge = cx.parts.metrics.uncertain.with_label_values(&labels);
-        gauge.set(i64::from(recorded.value().doubts.uncertain_from.is_some()));
+        gauge.set(i64::from(
+            recorded.value().data_loss.uncertain_from.is_some(),
+        ));
 
         if recorded.data_loss().uncertain_from.is_none()
             && partition.follows_source()

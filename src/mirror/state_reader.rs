@@ -64,7 +64,7 @@ impl StateReader {
             let first_step = if switch.options.fence {
                 SwitchStep::Quiet
             } else {
-                SwitchStep::Commits
+                SwitchStep::Offsets
             };
             (first_step..=SwitchStep::Compare).contains(&switch.step)
         });

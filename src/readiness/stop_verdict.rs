@@ -97,14 +97,14 @@ impl StopVerdict {
         let notes = notes.collect();
 
         let mut findings = report.into_findings(mirror, &is_selected);
-        let doubts = || {
+        let uncertainties = || {
             findings
                 .iter()
                 .filter(|uncertainty| uncertainty.leaves_loss_unknown())
         };
-        let uncertainty =
-            doubts().find_map(|uncertainty| uncertainty.text.lines().next().map(str::to_owned));
-        topics.extend(doubts().flat_map(|uncertainty| uncertainty.topics.clone()));
+        let uncertainty = uncertainties()
+            .find_map(|uncertainty| uncertainty.text.lines().next().map(str::to_owned));
+        topics.extend(uncertainties().flat_map(|uncertainty| uncertainty.topics.clone()));
         topics.retain(|topic| is_selected(topic));
 
         let failed_reads = findings.iter().filter(|finding| {

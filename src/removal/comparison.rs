@@ -13,7 +13,7 @@ use truemirror_domain::failback::transactions::RecordedFailure;
 use truemirror_domain::gate::Destruction;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
-use truemirror_takeover::Cut;
+use truemirror_takeover::Truncation;
 use truemirror_verify::alignment::Alignment;
 use truemirror_verify::{PARTITIONS_AT_ONCE, Surplus};
 use truemirror_wire::reason_text;
@@ -229,8 +229,8 @@ impl Subject<'_> {
     }
 
     /// Converts the surpluses into the truncations that remove them.
-    pub fn cuts(&self, surpluses: &[(i32, Surplus)]) -> Vec<Cut> {
-        let cut = |(index, surplus): &(i32, Surplus)| Cut {
+    pub fn cuts(&self, surpluses: &[(i32, Surplus)]) -> Vec<Truncation> {
+        let cut = |(index, surplus): &(i32, Surplus)| Truncation {
             partition: self.partition(*index),
             topic_id: self.topics.destination.topic_id,
             from: surplus.from,

@@ -202,7 +202,7 @@ impl Subject<'_> {
         let uploads = takeover.check_uploads(&self.cuts(cuts)).await;
         let checked = match uploads {
             refused @ Err(TakeoverError::Refused(_)) => refused.map(drop),
-            Ok(_) | Err(TakeoverError::Passing(_)) => takeover.check().await,
+            Ok(_) | Err(TakeoverError::Retriable(_)) => takeover.check().await,
         };
 
         let Err(TakeoverError::Refused(message)) = checked else {

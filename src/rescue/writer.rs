@@ -143,7 +143,7 @@ impl Writer {
                 }
                 // The outcome of the write is unknown. The next attempt first reads what the
                 // partition has, so no record is saved twice.
-                Appended::Doubt => {}
+                Appended::Uncertain => {}
                 Appended::Failed(source) => return Err(self.refused(source)),
                 Appended::Impossible(source) => {
                     return Err(RescueError::Encode {

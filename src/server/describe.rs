@@ -361,7 +361,7 @@ fn describe_recorded_partition(
         retry_attempt: value.retry_attempt,
         error_message: wait_reason
             .or_else(|| value.error_message.clone())
-            .or_else(|| Some(reason_text::encode(&value.doubts.reason()?).into())),
+            .or_else(|| Some(reason_text::encode(&value.data_loss.reason()?).into())),
         state_epoch: value.state_epoch,
         ..DescribedMirrorPartition::default()
     }

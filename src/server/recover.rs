@@ -303,7 +303,7 @@ impl MirrorService {
     pub(super) async fn retry_waiting_repairs(&self, mirror: &Arc<str>, topics: &BTreeSet<&str>) {
         let retries = self.states.model().pick_partitions(mirror, |value| {
             is_repair_given_up(value).then(|| PartitionWrite {
-                doubts: None,
+                data_loss: None,
                 ..recovery(value)
             })
         });
@@ -364,7 +364,7 @@ impl MirrorService {
 }
 
 fn is_recoverable(value: &PartitionValue) -> bool {
-    value.state == PartitionState::Failed || !value.doubts.is_empty()
+    value.state == PartitionState::Failed || !value.data_loss.is_empty()
 }
 
 /// Builds the state change that retries a FAILED partition and clears its data loss warnings.
@@ -386,7 +386,7 @@ fn recovery(value: &PartitionValue) -> PartitionWrite {
         state: failed.then_some(retried_as),
         expected_state_epoch: Some(value.state_epoch),
         retry_attempt: failed.then_some(0),
-        doubts: Some(DataLoss::default()),
+        data_loss: Some(DataLoss::default()),
         ..PartitionWrite::default()
     }
 }

@@ -204,14 +204,14 @@ fn without_start(context: &MirrorContext) -> BTreeMap<Arc<str>, BySide<TopicId>>
 /// Returns true if the mirror has begun to copy into the destination topic with the ID `copy_id`,
 /// even if that is still empty.
 ///
-/// `adopted_below` is set when copying begins, but it survives the deletion of the destination
+/// `adopted_end` is set when copying begins, but it survives the deletion of the destination
 /// topic. Only the partition's `history` state record says which topic ID it refers to. Without
 /// that record, copying counts as begun, so that no records are skipped.
 fn has_begun(context: &MirrorContext, partition: &MirrorPartition, copy_id: TopicId) -> bool {
     let model = context.states.model();
     let is_adopted = model
         .partition(partition)
-        .is_some_and(|value| value.adopted_below >= 0);
+        .is_some_and(|value| value.adopted_end >= 0);
     let is_of_earlier_copy = model
         .history(partition)
         .is_some_and(|history| is_gone(history.destination_topic_id, Some(copy_id)));

@@ -203,7 +203,7 @@ impl Registration<'_> {
 fn refused(id: BrokerId, code: ErrorCode) -> TakeoverError {
     match code {
         ErrorCode::DUPLICATE_BROKER_REGISTRATION => TakeoverError::busy(id),
-        ErrorCode::REQUEST_TIMED_OUT => TakeoverError::Passing(format!(
+        ErrorCode::REQUEST_TIMED_OUT => TakeoverError::Retriable(format!(
             "the controllers have not registered broker {id}: {code}"
         )),
         code => TakeoverError::Refused(format!(
@@ -223,7 +223,7 @@ impl Broker {
     pub(super) fn check_alive(&self) -> Result<(), TakeoverError> {
         if !is_alive(&self.heartbeats) {
             let message = "the controllers are not responding to heartbeats";
-            return Err(TakeoverError::Passing(message.to_owned()));
+            return Err(TakeoverError::Retriable(message.to_owned()));
         }
         Ok(())
     }
@@ -256,7 +256,7 @@ impl Broker {
         };
         match timeout(CHANGE_LIMIT, heartbeats.wait_for(is_done)).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(TakeoverError::Passing(format!(
+            Ok(Err(_)) | Err(_) => Err(TakeoverError::Retriable(format!(
                 "the controllers have not {} broker {} within {CHANGE_LIMIT:?}",
                 if is_fenced { "fenced" } else { "unfenced" },
                 self.id
@@ -362,7 +362,7 @@ mod tests {
             (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, false),
             (ErrorCode::UNSUPPORTED_VERSION, false),
         ] {
-            let found = matches!(refused(BrokerId(9), code), TakeoverError::Passing(_));
+            let found = matches!(refused(BrokerId(9), code), TakeoverError::Retriable(_));
             assert_eq!(found, is_retriable, "{code}");
             let is_duplicate = code == ErrorCode::DUPLICATE_BROKER_REGISTRATION;
             assert_eq!(refused(BrokerId(9), code).is_busy(), is_duplicate, "{code}");

@@ -174,7 +174,7 @@ pub(super) async fn describe(
 ) -> Result<ClusterInfo, TakeoverError> {
     let metadata = list_brokers(cluster, timeout).await?;
     let Some((id, node)) = metadata.brokers.first_key_value() else {
-        return Err(TakeoverError::Passing(format!(
+        return Err(TakeoverError::Retriable(format!(
             "{CONTEXT}: it lists no broker"
         )));
     };

@@ -80,7 +80,7 @@ impl Controllers {
             }
         }
 
-        Err(TakeoverError::Passing(format!(
+        Err(TakeoverError::Retriable(format!(
             "no controller in destination.takeover.controllers responded to {}: {last_error}; \
              check these addresses and [destination.takeover.security]",
             R::NAME

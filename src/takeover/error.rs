@@ -14,7 +14,7 @@ use truemirror_wire::reason_text;
 pub enum TakeoverError {
     /// A retry may succeed.
     #[error("{0}")]
-    Passing(String),
+    Retriable(String),
     /// An operator must act.
     #[error("{0}")]
     Refused(String),
@@ -23,12 +23,12 @@ pub enum TakeoverError {
 impl TakeoverError {
     /// An error that is retriable, with its causes.
     pub(super) fn retriable(context: &str, error: &(dyn std::error::Error + 'static)) -> Self {
-        Self::Passing(format!("{context}: {}", chain(error)))
+        Self::Retriable(format!("{context}: {}", chain(error)))
     }
 
     /// A retriable error of one partition.
     pub(super) fn at(partition: &TopicPartition, reason: impl Display) -> Self {
-        Self::Passing(format!("{partition}: {reason}"))
+        Self::Retriable(format!("{partition}: {reason}"))
     }
 
     /// The error for a broker id that another process has registered.
@@ -39,32 +39,32 @@ impl TakeoverError {
         );
         // This enum is part of the released API and cannot change, so the reason code is encoded in
         // the message.
-        Self::Passing(reason_text::encode(&Reason::new(Code::BrokerIdBusy, facts)))
+        Self::Retriable(reason_text::encode(&Reason::new(Code::BrokerIdBusy, facts)))
     }
 
     /// True if another process has the broker id.
     pub fn is_busy(&self) -> bool {
-        matches!(self, Self::Passing(text) if reason_text::decode(text).is(Code::BrokerIdBusy))
+        matches!(self, Self::Retriable(text) if reason_text::decode(text).is(Code::BrokerIdBusy))
     }
 
     /// The error for a partition that keeps truemirror among its replicas until `broker` is in
     /// sync.
     pub(super) fn incomplete(partition: &TopicPartition, broker: BrokerId) -> Self {
-        Self::Passing(format!(
+        Self::Retriable(format!(
             "{partition} waits for broker {broker}, which is not in sync: start this broker. \
              Until then truemirror stays in the list of replicas, and forces no election"
         ))
     }
 
     pub(super) fn reassigned(partition: &TopicPartition) -> Self {
-        Self::Passing(format!(
+        Self::Retriable(format!(
             "the replicas of {partition} are being reassigned: truemirror waits for the end"
         ))
     }
 
     /// The error for a log that no longer ends where it did when it was compared with the source.
     pub(super) fn moved(partition: &TopicPartition, end: i64, compared_end: i64) -> Self {
-        Self::Passing(format!(
+        Self::Retriable(format!(
             "the log of {partition} ends at offset {end} and not at {compared_end} any more: \
              stop the program that writes to it"
         ))

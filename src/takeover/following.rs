@@ -113,7 +113,7 @@ pub(super) async fn epoch_below(log: &Log, offset: i64) -> Result<LeaderEpoch, T
             batch.base_offset
         ))),
         // The log cleaner has removed the batch since the log was compared with the source.
-        None => Err(TakeoverError::Passing(format!(
+        None => Err(TakeoverError::Retriable(format!(
             "{partition} has no record at offset {}",
             offset.saturating_sub(1)
         ))),

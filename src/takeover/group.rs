@@ -108,7 +108,7 @@ impl Cohort<'_> {
 
             if begun_at.elapsed() > RETURN_LIMIT {
                 let message = "the brokers do not take the partitions back";
-                let error = TakeoverError::Passing(message.to_owned());
+                let error = TakeoverError::Retriable(message.to_owned());
                 self.give_up(&error);
                 let partitions = self.partitions.into_iter();
                 return partitions
@@ -322,7 +322,7 @@ impl Cohort<'_> {
                 );
                 match check.await {
                     Ok(()) => {}
-                    Err(TakeoverError::Passing(reason)) => {
+                    Err(TakeoverError::Retriable(reason)) => {
                         debug!(%broker, reason, "the follower has not reported its last tiered offset yet");
                         continue 'partitions;
                     }
@@ -502,7 +502,7 @@ impl Cohort<'_> {
                 let message = format!(
                     "the destination rejected a change to the replicas of {partition}: {refusal}"
                 );
-                self.fail(key, TakeoverError::Passing(message))?;
+                self.fail(key, TakeoverError::Retriable(message))?;
             }
         }
         Ok(())
@@ -544,7 +544,7 @@ impl Cohort<'_> {
                         );
                     }
                     FollowOutcome::Moved => {
-                        let error = TakeoverError::Passing(format!(
+                        let error = TakeoverError::Retriable(format!(
                             "a producer is writing to partition {} after offset {}: stop it",
                             log.partition, log.end
                         ));

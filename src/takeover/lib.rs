@@ -70,9 +70,9 @@ const UNREGISTER_LIMIT: Duration = Duration::from_secs(60);
 /// The pause before a retry of UnregisterBroker.
 const UNREGISTER_PAUSE: Duration = Duration::from_millis(500);
 
-/// A truncation of one log. The name is released.
+/// A truncation of one log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
+pub struct Truncation {
     /// The partition.
     pub partition: TopicPartition,
     /// The id of its topic.
@@ -101,7 +101,7 @@ struct CheckedLoad {
 /// The work to do while truemirror is registered as a broker.
 enum RegistrationWork<'a> {
     Truncations {
-        cuts: &'a [Cut],
+        cuts: &'a [Truncation],
         tierings: &'a BTreeMap<Arc<str>, Tiering>,
         permission: Permission<'a>,
     },
@@ -303,7 +303,7 @@ impl Takeover {
     #[truemirror_host::boxed]
     pub async fn check_uploads(
         &self,
-        cuts: &[Cut],
+        cuts: &[Truncation],
     ) -> Result<BTreeMap<Arc<str>, Tiering>, TakeoverError> {
         let mut names: Vec<Arc<str>> = cuts
             .iter()
@@ -321,7 +321,9 @@ impl Takeover {
             topics.insert(Arc::clone(topic), tiering);
 
             let Some((leader, leader_epoch)) = self.cluster.leader(partition) else {
-                return Err(TakeoverError::Passing(format!("{partition} has no leader")));
+                return Err(TakeoverError::Retriable(format!(
+                    "{partition} has no leader"
+                )));
             };
             uploads::check_replica(
                 &self.cluster,
@@ -352,7 +354,7 @@ impl Takeover {
     #[truemirror_host::boxed]
     pub async fn cut<'a>(
         &'a self,
-        cuts: &[Cut],
+        cuts: &[Truncation],
         permission: Permission<'a>,
     ) -> Result<(), TakeoverError> {
         let _broker_id_guard = self.broker_id_lock.lock().await;
@@ -513,7 +515,7 @@ impl Takeover {
         let begun_at = Instant::now();
         while broker.is_registered() {
             match self.replicas().unregister(self.broker_id()).await {
-                Err(TakeoverError::Passing(_)) if begun_at.elapsed() < UNREGISTER_LIMIT => {
+                Err(TakeoverError::Retriable(_)) if begun_at.elapsed() < UNREGISTER_LIMIT => {
                     sleep(UNREGISTER_PAUSE).await;
                 }
                 outcome => return outcome,
@@ -524,13 +526,13 @@ impl Takeover {
 
     async fn truncate_all(
         &self,
-        cuts: &[Cut],
+        cuts: &[Truncation],
         tierings: &BTreeMap<Arc<str>, Tiering>,
         permission: Permission<'_>,
         lead: Leadership<'_>,
     ) -> Result<(), TakeoverError> {
         let (first, rest) = cuts.split_at(cuts.len().min(1));
-        let groups: Vec<&[Cut]> = first
+        let groups: Vec<&[Truncation]> = first
             .chunks(1)
             .chain(rest.chunks(TRUNCATED_AT_ONCE))
             .collect();
@@ -565,17 +567,19 @@ impl Takeover {
     /// since it was compared with the source.
     async fn check_truncation(
         &self,
-        cut: &Cut,
+        cut: &Truncation,
         tiering: Tiering,
     ) -> Result<TakenPartition, TakeoverError> {
-        let Cut {
+        let Truncation {
             partition,
             topic_id,
             from,
             end,
         } = cut;
         let Some((leader, leader_epoch)) = self.cluster.leader(partition) else {
-            return Err(TakeoverError::Passing(format!("{partition} has no leader")));
+            return Err(TakeoverError::Retriable(format!(
+                "{partition} has no leader"
+            )));
         };
 
         let context = format!("cannot read the end offsets of {partition}");

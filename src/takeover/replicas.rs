@@ -76,7 +76,7 @@ impl Replicas<'_> {
                 let remedy = tools.remedy(&["Alter", "Describe"], &["--cluster"]);
                 Err(TakeoverError::Refused(format!("{message}; {remedy}")))
             }
-            _ => Err(TakeoverError::Passing(message)),
+            _ => Err(TakeoverError::Retriable(message)),
         }
     }
 

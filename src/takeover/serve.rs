@@ -121,7 +121,7 @@ impl Takeover {
                     "{partition} uses tiered storage on the destination, which a takeover does not \
                      support: set method = \"append\""
                 ))),
-                Ok(_) if number >= TAKEOVER_PARTITIONS => Err(TakeoverError::Passing(format!(
+                Ok(_) if number >= TAKEOVER_PARTITIONS => Err(TakeoverError::Retriable(format!(
                     "a takeover has at most {TAKEOVER_PARTITIONS} partitions"
                 ))),
                 Ok(_) if pending.contains(&partition) => Err(TakeoverError::reassigned(&partition)),
@@ -161,7 +161,7 @@ impl Takeover {
                 Some(Err(error)) => {
                     TakeoverError::retriable("cannot read the end of a log", &error)
                 }
-                None => TakeoverError::Passing(format!("{} has no end", load.partition)),
+                None => TakeoverError::Retriable(format!("{} has no end", load.partition)),
             };
             known.insert(load.partition.clone(), Err(error));
             false

@@ -77,7 +77,7 @@ pub(super) struct Leftovers {
 }
 
 fn id_in_use(us: BrokerId, topic: &str) -> TakeoverError {
-    TakeoverError::Passing(format!(
+    TakeoverError::Retriable(format!(
         "topic {topic} has a replica on broker {us} (destination.takeover.broker_id): another \
          truemirror process works on it, or the id belongs to a broker; then choose an id that no \
          broker has. Otherwise move the replica with kafka-reassign-partitions.sh"
@@ -240,7 +240,7 @@ impl Strays<'_> {
             match self.move_strays(broker, taken_over, &mut moves).await {
                 Ok(()) if is_metadata_complete => return Ok(()),
                 Ok(()) => {}
-                Err(TakeoverError::Passing(_))
+                Err(TakeoverError::Retriable(_))
                     if broker.is_registered() && begun_at.elapsed() < MOVE_LIMIT => {}
                 Err(error) => return Err(error),
             }
@@ -298,7 +298,7 @@ impl Strays<'_> {
                 .await?;
         }
 
-        Err(TakeoverError::Passing(match refusals.first() {
+        Err(TakeoverError::Retriable(match refusals.first() {
             Some((partition, refusal)) => {
                 format!("the destination rejected the reassignment of {partition}: {refusal}")
             }

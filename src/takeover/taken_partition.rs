@@ -12,7 +12,7 @@ use truemirror_domain::takeover::{
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Metadata, PartitionMetadata};
 
-use super::Cut;
+use super::Truncation;
 use super::error::TakeoverError;
 use super::following::Followed;
 use super::load::Load;
@@ -73,7 +73,7 @@ pub(super) struct PlannedTruncation {
     pub(super) log: CutLog,
     /// The epoch of the real leader.
     pub(super) followed: LeaderEpoch,
-    pub(super) cut: Cut,
+    pub(super) cut: Truncation,
     /// The topic's use of tiered storage, until it has been checked that the records to remove were
     /// not uploaded. It is then set to `Off`, and only then do the followers learn of the
     /// truncation.
@@ -94,7 +94,7 @@ impl TakenPartition {
     /// A log to truncate. `last_epoch` is the leader epoch of the last record that stays, and
     /// `followed` is the epoch of the real leader.
     pub(super) fn cut(
-        cut: &Cut,
+        cut: &Truncation,
         last_epoch: Option<LeaderEpoch>,
         followed: LeaderEpoch,
         tiering: Tiering,
@@ -203,7 +203,7 @@ impl TakenPartition {
         }
 
         (elapsed > TRUNCATION_TIMEOUT).then(|| {
-            Err(TakeoverError::Passing(format!(
+            Err(TakeoverError::Retriable(format!(
                 "the brokers did not truncate their logs within {TRUNCATION_TIMEOUT:?}"
             )))
         })
@@ -218,7 +218,7 @@ impl TakenPartition {
         let partition = &self.partition;
         if listed.is_none() {
             let message = format!("the destination does not list {partition} any more");
-            return Some(Err(TakeoverError::Passing(message)));
+            return Some(Err(TakeoverError::Retriable(message)));
         }
 
         let overdue = (elapsed > FINISH_LIMIT).then_some(Err(Unserved::Late));

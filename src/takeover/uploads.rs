@@ -15,7 +15,7 @@ use truemirror_wire::api::list_offsets::{
     ListOffsetsPartition, ListOffsetsTopic, ListTieredOffsetsRequest,
 };
 
-use super::Cut;
+use super::Truncation;
 use super::error::TakeoverError;
 
 // Special timestamps of ListOffsets.
@@ -37,7 +37,7 @@ fn unknown(topic: &str) -> String {
 impl Tierings {
     pub(super) fn of(&self, topic: &str) -> Result<Tiering, TakeoverError> {
         let tiering = self.0.get(topic).cloned();
-        tiering.unwrap_or_else(|| Err(TakeoverError::Passing(unknown(topic))))
+        tiering.unwrap_or_else(|| Err(TakeoverError::Retriable(unknown(topic))))
     }
 }
 
@@ -73,11 +73,11 @@ pub(super) async fn check_replica(
     cluster: &Cluster,
     broker: BrokerId,
     leader_epoch: LeaderEpoch,
-    cut: &Cut,
+    cut: &Truncation,
     tiering: Tiering,
     timeout: Duration,
 ) -> Result<(), TakeoverError> {
-    let Cut {
+    let Truncation {
         partition, from, ..
     } = cut;
     let refused = |cause: TruncationBlocker| {
@@ -117,11 +117,11 @@ pub(super) async fn check_replica(
         let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
         match results.next() {
             Some(result) if result.error_code.is_none() => Ok(result.offset),
-            Some(result) => Err(TakeoverError::Passing(format!(
+            Some(result) => Err(TakeoverError::Retriable(format!(
                 "{context}: {}",
                 result.error_code
             ))),
-            None => Err(TakeoverError::Passing(context.clone())),
+            None => Err(TakeoverError::Retriable(context.clone())),
         }
     };
 

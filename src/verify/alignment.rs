@@ -467,7 +467,7 @@ impl Request {
             return Ok(None);
         }
 
-        if self.common.fact.is_none()
+        if self.common.newest_turn.is_none()
             && !self.is_adopted()
             && self.is_ours(self.writer_at(start).await?)
             && self.is_ours(self.writer_at(end.saturating_sub(1)).await?)
@@ -496,11 +496,11 @@ impl Request {
         }
 
         // On clusters without topic ids, a mirror records no turn, so no copied offsets are known.
-        let copied_end = match self.common.fact {
+        let copied_end = match self.common.newest_turn {
             Some(_) => self.common.running().map(|turn| turn.copied_end),
             None => Some(0),
         };
-        copied_end.max(self.common.adopted_below)
+        copied_end.max(self.common.adopted_end)
     }
 
     /// Returns `ends` with the source's log start offset raised to the destination's, if the
@@ -519,19 +519,19 @@ impl Request {
 
     /// True if the mirror has compared the destination's log before, in this turn.
     fn is_adopted(&self) -> bool {
-        self.mirrored_before || self.common.adopted_below.is_some()
+        self.mirrored_before || self.common.adopted_end.is_some()
     }
 
     /// Returns the rule for which producers' batches the destination may have. A new turn adopts
     /// every batch with the right content. Later, batches of other producers are accepted only
-    /// below `adopted_below`, which earlier versions of truemirror did not always record.
+    /// below `adopted_end`, which earlier versions of truemirror did not always record.
     fn ownership(&self) -> Ownership {
-        let adopted_below = if self.is_adopted() {
-            self.common.adopted_below
+        let adopted_end = if self.is_adopted() {
+            self.common.adopted_end
         } else {
             Some(i64::MAX)
         };
-        Ownership::new(self.own_producer_ids.clone()).adopted_below(adopted_below)
+        Ownership::new(self.own_producer_ids.clone()).adopted_end(adopted_end)
     }
 
     async fn compare_from(
@@ -618,10 +618,10 @@ impl Request {
         // A new turn must compare everything after the records that are known to be shared. An
         // earlier stop can have left out an open transaction below the window, which the source has
         // committed since.
-        let follows_earlier_turn = !self.is_adopted() && self.common.fact.is_some();
+        let follows_earlier_turn = !self.is_adopted() && self.common.newest_turn.is_some();
         let is_window_too_short =
-            follows_earlier_turn && window.from > self.common.below.max(floor);
-        let has_unadopted_batch = ownership.met_foreign() && self.common.adopted_below.is_none();
+            follows_earlier_turn && window.from > self.common.shared_end.max(floor);
+        let has_unadopted_batch = ownership.met_foreign() && self.common.adopted_end.is_none();
         if is_window_too_short || has_unadopted_batch {
             return Ok(None);
         }
@@ -667,11 +667,11 @@ impl Request {
         // Normally the comparison skips records that are known to be shared. But if the destination
         // has lost copied records, its cleaner can have removed the older records of their keys
         // before that. Then no offset may be skipped.
-        let has_lost_compacted_records = from < compacted_below && end < self.common.below;
+        let has_lost_compacted_records = from < compacted_below && end < self.common.shared_end;
         let from = if has_lost_compacted_records {
             from
         } else {
-            proof_start(self.copy_from(from), self.common.below).await?
+            proof_start(self.copy_from(from), self.common.shared_end).await?
         };
 
         let mut compared = self
@@ -709,7 +709,7 @@ impl Request {
         let mut compared = LogComparison::new(Rules {
             common: self.common,
             compacted_below,
-            common_end: self.common.below,
+            common_end: self.common.shared_end,
             is_stopping: self.is_stopping,
             has_bulk_fillers: self.has_bulk_fillers,
         });

@@ -24,7 +24,7 @@ impl Request {
             AlignFailure::Ahead { source_end, .. } => source_end,
             _ => return Ok(failure),
         };
-        let written_from = self.common.adopted_below.unwrap_or(i64::MAX);
+        let written_from = self.common.adopted_end.unwrap_or(i64::MAX);
 
         let mut offset = difference_offset;
         // The mirror sends no further batch before it has seen the offset of the first batch in

@@ -51,7 +51,7 @@ impl BothTopics<'_> {
                 .map(|generation| producer_id(&key.mirror, partition, generation))
                 .collect(),
             destination_log_end_offset: end,
-            mirrored_before: of_partition.adopted_below.is_some(),
+            mirrored_before: of_partition.adopted_end.is_some(),
             common: of_partition,
             stopped_ends: stopped_ends(common, policy),
             is_stopping: false,

@@ -136,7 +136,7 @@ async fn search<'a>(logs: &'a Uncompared<'a>) -> Result<Surplus, NoSurplus> {
     let common_end = if overlap_start < cleaning.compacted_below {
         logs.copied_end().await?
     } else {
-        common.below
+        common.shared_end
     };
     // Clients that wrote to the destination may have left aborted records, which are not a
     // difference, so their offsets need a committed read. Aborted records are a difference only
@@ -256,7 +256,7 @@ async fn compare_overlap(
 ) -> Result<LogComparison, Unread> {
     let below = rules.common_end;
     let common = CommonRecords {
-        below,
+        shared_end: below,
         ..rules.common
     };
     let window_start = common.compared_from(overlap.start, overlap.end);

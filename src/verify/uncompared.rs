@@ -26,7 +26,7 @@ pub(super) async fn is_replaced(
     common: CommonRecords,
     removed: Range<i64>,
 ) -> Result<bool, Unread> {
-    let Some(last_turn) = common.fact else {
+    let Some(last_turn) = common.newest_turn else {
         return Ok(false);
     };
     if common.stopped_end().is_none() || removed.is_empty() {
@@ -54,7 +54,7 @@ pub(super) async fn with_removed_stop(
     common: CommonRecords,
     removed: Range<i64>,
 ) -> Result<CommonRecords, Unread> {
-    let unshared = removed.start.max(common.below)..removed.end;
+    let unshared = removed.start.max(common.shared_end)..removed.end;
     if unshared.is_empty()
         || !common.from_destination
         || !common.is_of_stop(removed.end.saturating_sub(1))
@@ -69,7 +69,7 @@ pub(super) async fn with_removed_stop(
         }
     }
     Ok(CommonRecords {
-        below: removed.end,
+        shared_end: removed.end,
         ..common
     })
 }
@@ -177,7 +177,7 @@ impl<'a> Uncompared<'a> {
     /// from which they were copied. It is lower than the stored offset if that log has lost its
     /// tail since.
     pub(super) async fn copied_end(&self) -> Result<i64, Unread> {
-        let Some(history) = self.common.fact.map(|fact| fact.history) else {
+        let Some(history) = self.common.newest_turn.map(|turn| turn.history) else {
             return Ok(0);
         };
         let (side, ends) = if self.common.from_destination {

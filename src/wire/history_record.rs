@@ -42,7 +42,7 @@ impl From<History> for HistoryFields {
         Self {
             source_topic_id: history.source_topic_id,
             destination_topic_id: history.destination_topic_id,
-            round: history.round,
+            round: history.number,
             written_from: history.written_from,
             copied_end: history.copied_end,
             source_epoch: history.source_epoch,
@@ -56,7 +56,7 @@ impl From<&HistoryFields> for History {
         Self {
             source_topic_id: fields.source_topic_id,
             destination_topic_id: fields.destination_topic_id,
-            round: fields.round,
+            number: fields.round,
             written_from: fields.written_from,
             copied_end: fields.copied_end,
             source_epoch: fields.source_epoch,

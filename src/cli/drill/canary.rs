@@ -291,7 +291,7 @@ impl Writer {
                 Appended::Yes { .. } => return Ok(end),
                 // The outcome of the append is unknown. The next `settle` reads the log end offset
                 // again.
-                Appended::Doubt => {}
+                Appended::Uncertain => {}
                 Appended::Failed(failure) => return Err(failure.into()),
                 Appended::Impossible(error) => return Err(error.into()),
             }

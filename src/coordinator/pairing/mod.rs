@@ -446,7 +446,7 @@ impl Pairing {
         let mut theirs = match self.link() {
             Link::Mutual => self.upstream.model()?.copied_acls(&self.names.pair),
             Link::NeverRan | Link::OtherCluster => BTreeSet::new(),
-            Link::OneSided | Link::Unreadable => return None,
+            Link::NotMutual | Link::Unreadable => return None,
         };
         theirs.retain(|rule| !is_probe(rule));
         Some(PairedAcls::new(&self.plan(), theirs))
@@ -533,9 +533,8 @@ impl Pairing {
         let found_equal = |index: &i32| {
             let key = MirrorPartition::new(&self.names.mirror, topic, *index);
             let value = self.here.partition(&key)?;
-            let is_of_this_turn =
-                value.state != PartitionState::Stopped && value.adopted_below >= 0;
-            is_of_this_turn.then_some((*index, value.adopted_below))
+            let is_of_this_turn = value.state != PartitionState::Stopped && value.adopted_end >= 0;
+            is_of_this_turn.then_some((*index, value.adopted_end))
         };
         let equal_ends: Vec<_> = log_ends.offsets.keys().filter_map(found_equal).collect();
         log_ends.lower_to(equal_ends);

@@ -108,7 +108,7 @@ impl<'m> SiteRecords<'m> {
             turn_in_history: self
                 .model
                 .history(&first_partition)
-                .map_or(0, |history| history.round),
+                .map_or(0, |history| history.number),
             stopped_before_deletion: stopped
                 .find(|left| left.mirror == *self.mirror)
                 .map(|left| left.destination_topic_id),

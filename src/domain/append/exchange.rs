@@ -264,7 +264,7 @@ pub enum ResumeCause {
     /// The partition has another leader, or a new connection to its leader.
     LeaderMoved,
     /// A request that writes fillers had an unexpected outcome.
-    FillDoubt,
+    UncertainFill,
 }
 
 /// The next action of the driver.

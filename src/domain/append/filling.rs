@@ -66,10 +66,10 @@ impl AppendMachine {
         Effect::ReadEnd
     }
 
-    /// Writes an epoch barrier, for which "fence" is the released name, even if the machine has
-    /// already written one since it last resumed. The broker then rejects everything that was sent
-    /// before. Returns `Effect::None` in the same cases as [`AppendMachine::fill`].
-    pub fn fence(&mut self) -> Effect {
+    /// Writes an epoch barrier, even if the machine has already written one since it last resumed.
+    /// The broker then rejects everything that was sent before. Returns `Effect::None` in the same
+    /// cases as [`AppendMachine::fill`].
+    pub fn write_barrier(&mut self) -> Effect {
         self.has_barrier = false;
         self.fill(self.cursor.saturating_add(1), true)
     }
@@ -156,7 +156,7 @@ impl AppendMachine {
     /// Resumes after fillers had an uncertain outcome. No batches are in flight alongside fillers,
     /// so there are no responses to wait for.
     pub(super) fn resume_after_fill(&mut self) -> Effect {
-        self.cause = ResumeCause::FillDoubt;
+        self.cause = ResumeCause::UncertainFill;
         self.pause()
     }
 

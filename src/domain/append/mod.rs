@@ -424,7 +424,7 @@ impl AppendMachine {
                 base_offset,
                 repeated: false,
             } if base_offset < first_offset && self.overlap.is_some() => {
-                self.handle_unexpected(index, ResumeCause::FillDoubt)
+                self.handle_unexpected(index, ResumeCause::UncertainFill)
             }
             // The batch is in the log at other offsets than at the source. No retry can undo that.
             Response::Appended {

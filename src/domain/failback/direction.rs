@@ -333,7 +333,7 @@ impl Positions {
                 commands: theirs.own().and(theirs.commands),
                 ..Position::default()
             },
-            Link::NeverRan | Link::OneSided | Link::Mutual => theirs,
+            Link::NeverRan | Link::NotMutual | Link::Mutual => theirs,
         };
         Self { link, ours, theirs }
     }
@@ -370,7 +370,7 @@ impl Positions {
     fn between_two_commands(&self) -> Direction {
         let Self { ours, theirs, .. } = self;
         let has_commands = ours.own().is_some() || theirs.own().is_some();
-        if !has_commands || self.link == Link::OneSided {
+        if !has_commands || self.link == Link::NotMutual {
             return later_side(ours.order_of_turns(theirs));
         }
 

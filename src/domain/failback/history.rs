@@ -39,20 +39,20 @@ impl CommonRecords {
     /// Derives the common records from the newest of these turns. Two turns can have the same
     /// number if a mirror could not read the other cluster's state topic. A turn that is still
     /// running then wins, and after that the one that copied more.
-    pub fn of(facts: impl IntoIterator<Item = AuthoredTurn>) -> Self {
+    pub fn of(turns: impl IntoIterator<Item = AuthoredTurn>) -> Self {
         let order =
-            |fact: &AuthoredTurn| (fact.history.round, fact.goes_on(), fact.history.copied_end);
-        let fact = facts.into_iter().max_by_key(order);
+            |turn: &AuthoredTurn| (turn.history.number, turn.goes_on(), turn.history.copied_end);
+        let newest_turn = turns.into_iter().max_by_key(order);
 
         Self {
-            below: fact.map_or(0, |fact| fact.history.copied_end),
-            from_destination: fact.is_some_and(|fact| fact.author == Author::Reverse),
-            fact,
-            adopted_below: None,
+            shared_end: newest_turn.map_or(0, |turn| turn.history.copied_end),
+            from_destination: newest_turn.is_some_and(|turn| turn.author == Author::Reverse),
+            newest_turn,
+            adopted_end: None,
         }
     }
 
-    /// Sets `adopted_below` from the partition's `state`, unless that value is about an earlier
+    /// Sets `adopted_end` from the partition's `state`, unless that value is about an earlier
     /// turn or another topic. It is the offset below which the destination already had records when
     /// this mirror became its only writer.
     pub fn with_state(self, state: &PartitionValue) -> Self {
@@ -63,16 +63,16 @@ impl CommonRecords {
         };
 
         Self {
-            adopted_below: (is_compared && state.adopted_below >= 0).then_some(state.adopted_below),
+            adopted_end: (is_compared && state.adopted_end >= 0).then_some(state.adopted_end),
             ..self
         }
     }
 
     /// The turn of this mirror, if it is the newest and was not stopped.
     pub fn running(self) -> Option<History> {
-        self.fact
+        self.newest_turn
             .filter(AuthoredTurn::goes_on)
-            .map(|fact| fact.history)
+            .map(|turn| turn.history)
     }
 
     /// Returns the highest log start offset that the destination may have even if the source's log
@@ -80,28 +80,30 @@ impl CommonRecords {
     /// deleted the records below it.
     pub fn removable_below(self) -> i64 {
         match self.running() {
-            Some(running) if running.round > 1 => running.written_from.min(running.copied_end),
+            Some(running) if running.number > 1 => running.written_from.min(running.copied_end),
             Some(_) => 0,
-            None => self.below,
+            None => self.shared_end,
         }
     }
 
     /// Returns the offset below which clients may have written to the destination. Its log may have
     /// aborted transactions there.
     pub fn written_by_clients_below(self) -> i64 {
-        match (self.running(), self.fact) {
+        match (self.running(), self.newest_turn) {
             (Some(running), _) => running.written_from,
             (None, Some(_)) => i64::MAX,
-            (None, None) => self.adopted_below.unwrap_or(0),
+            (None, None) => self.adopted_end.unwrap_or(0),
         }
     }
 
     /// True if a control record at `offset` in the turn's destination log was written by the stop
     /// rather than mirrored. The other log may then have a different record there.
     pub fn is_of_stop(self, offset: i64) -> bool {
-        self.fact.is_some_and(|AuthoredTurn { history, .. }| {
-            (history.copied_end..history.log_end.unwrap_or(history.written_from)).contains(&offset)
-        })
+        self.newest_turn
+            .is_some_and(|AuthoredTurn { history, .. }| {
+                (history.copied_end..history.log_end.unwrap_or(history.written_from))
+                    .contains(&offset)
+            })
     }
 
     /// True if the newest turn copied the destination to the source, was stopped, and is not known
@@ -115,8 +117,8 @@ impl CommonRecords {
     /// The end of the copied records, if the newest turn copied the destination to the source and
     /// was stopped.
     pub fn reverse_stop(self) -> Option<i64> {
-        let is_stopped = self.fact?.history.log_end.is_some();
-        (self.from_destination && is_stopped).then_some(self.below)
+        let is_stopped = self.newest_turn?.history.log_end.is_some();
+        (self.from_destination && is_stopped).then_some(self.shared_end)
     }
 
     /// The end of the destination's log when it was stopped, if that stop ended the newest turn.
@@ -124,7 +126,7 @@ impl CommonRecords {
         if self.from_destination {
             return None;
         }
-        self.fact?.history.log_end
+        self.newest_turn?.history.log_end
     }
 }
 
@@ -176,10 +178,10 @@ impl OwnTurn {
         source_epoch: LeaderEpoch,
     ) {
         let (equal_end, log_end) = ends;
-        let own_turn = self.round(ids);
-        let number = match (own_turn.or_else(|| common.running()), common.fact) {
-            (Some(running), _) => running.round,
-            (None, Some(fact)) => fact.history.round.saturating_add(1),
+        let own_turn = self.history(ids);
+        let number = match (own_turn.or_else(|| common.running()), common.newest_turn) {
+            (Some(running), _) => running.number,
+            (None, Some(turn)) => turn.history.number.saturating_add(1),
             (None, None) => 1,
         };
 
@@ -188,8 +190,8 @@ impl OwnTurn {
             _ => equal_end,
         };
         self.turn = Some(History {
-            round: number,
-            written_from: common.adopted_below.unwrap_or(log_end).min(log_end),
+            number,
+            written_from: common.adopted_end.unwrap_or(log_end).min(log_end),
             copied_end,
             source_epoch,
             log_end: None,
@@ -233,7 +235,7 @@ impl OwnTurn {
 
     /// The turn to record in the state topic. `None` if this owner compared topics other than
     /// `ids`, because a recreated topic has none of the compared records.
-    pub fn round(&self, ids: (TopicId, TopicId)) -> Option<History> {
+    pub fn history(&self, ids: (TopicId, TopicId)) -> Option<History> {
         self.turn.filter(|turn| turn.ids() == ids)
     }
 
@@ -248,7 +250,7 @@ impl OwnTurn {
         log_end: i64,
     ) -> History {
         let last = self
-            .round(ids)
+            .history(ids)
             .unwrap_or_else(|| self.turn_of_earlier_owner(ids, recorded, was_copying));
 
         // The log may have been truncated below the recorded end of the copy.
@@ -294,9 +296,9 @@ mod tests {
     const IDS: (TopicId, TopicId) = (TopicId([1; 16]), TopicId([2; 16]));
     const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
-    fn history(round: i32, written_from: i64, copied_end: i64, log_end: Option<i64>) -> History {
+    fn history(number: i32, written_from: i64, copied_end: i64, log_end: Option<i64>) -> History {
         History {
-            round,
+            number,
             written_from,
             copied_end,
             source_epoch: EPOCH,
@@ -311,21 +313,21 @@ mod tests {
 
     #[test]
     fn the_latest_mirroring_period_defines_the_common_records_even_if_it_copied_fewer() {
-        let fact = |author, round, copied_end, log_end| AuthoredTurn {
-            history: history(round, 0, copied_end, log_end),
+        let turn = |author, number, copied_end, log_end| AuthoredTurn {
+            history: history(number, 0, copied_end, log_end),
             author,
         };
-        let first = fact(Author::Itself, 1, 1_000, Some(1_001));
-        for (second, below, from_destination) in [
-            (fact(Author::Reverse, 2, 950, Some(951)), 950, true),
-            (fact(Author::Reverse, 2, 900, None), 900, true),
-            (fact(Author::Another, 3, 20, Some(20)), 20, false),
-            (fact(Author::Reverse, 1, 2_000, Some(2_001)), 2_000, true),
+        let first = turn(Author::Itself, 1, 1_000, Some(1_001));
+        for (second, shared_end, from_destination) in [
+            (turn(Author::Reverse, 2, 950, Some(951)), 950, true),
+            (turn(Author::Reverse, 2, 900, None), 900, true),
+            (turn(Author::Another, 3, 20, Some(20)), 20, false),
+            (turn(Author::Reverse, 1, 2_000, Some(2_001)), 2_000, true),
         ] {
             let shared = CommonRecords::of([first, second]);
             assert_eq!(
-                (shared.below, shared.from_destination),
-                (below, from_destination)
+                (shared.shared_end, shared.from_destination),
+                (shared_end, from_destination)
             );
         }
     }
@@ -336,7 +338,7 @@ mod tests {
             (CommonRecords::default(), 0, 0),
             (
                 CommonRecords {
-                    adopted_below: Some(7),
+                    adopted_end: Some(7),
                     ..CommonRecords::default()
                 },
                 0,
@@ -395,11 +397,11 @@ mod tests {
         own.acknowledged(30, EPOCH);
         // Comparing the logs again, as after an error, does not start a new turn.
         let before = CommonRecords {
-            adopted_below: Some(10),
+            adopted_end: Some(10),
             ..before
         };
         own.compared(IDS, before, (30, 30), EPOCH);
-        assert_eq!(own.round(IDS), Some(history(5, 10, 30, None)));
+        assert_eq!(own.history(IDS), Some(history(5, 10, 30, None)));
         // The stop leaves out an open transaction, compares the logs again, and writes its control
         // record.
         own.finish();

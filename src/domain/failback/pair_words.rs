@@ -78,7 +78,7 @@ impl Names {
                 format!("truemirror has never run at {source}, so nothing is mirrored to {source}"),
                 self.reversed().run_step(),
             ),
-            Link::OneSided => (
+            Link::NotMutual => (
                 format!(
                     "truemirror at {source} is not paired with mirror {mirror}, so after a \
                      failback, mirroring to {destination} waits for truemirror start"

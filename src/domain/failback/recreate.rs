@@ -139,8 +139,8 @@ pub struct Inputs<'a> {
     pub desired: DesiredState,
     /// The topic id of the mark, if the topic is marked.
     pub marked: Option<TopicId>,
-    /// The id of the existing destination topic. The name is released.
-    pub there: Option<TopicId>,
+    /// The id of the existing destination topic.
+    pub destination_id: Option<TopicId>,
     /// The recorded states by partition.
     pub partitions: &'a [(i32, PartitionValue)],
 }
@@ -189,7 +189,7 @@ pub fn next(inputs: &Inputs<'_>) -> Next {
     let may_repair =
         inputs.policy != OnDivergence::Fail && inputs.desired == DesiredState::Mirroring;
 
-    match (inputs.marked, inputs.there) {
+    match (inputs.marked, inputs.destination_id) {
         (None, Some(existing)) if may_repair && !existing.is_zero() => {
             begin(existing, inputs.partitions)
         }
@@ -257,7 +257,7 @@ pub fn divergence(value: &PartitionValue) -> Option<Divergence> {
 /// True if a FAILED partition must start again: either the topic was recreated, or the partition
 /// only failed to wait for a repair, and the topic is no longer marked. `destination_topic_id` is
 /// the current id, and `remembered` is the id in the coordinator's state record of the topic.
-pub fn begins_anew(
+pub fn starts_from_scratch(
     value: &PartitionValue,
     destination_topic_id: TopicId,
     remembered: TopicId,
@@ -453,12 +453,12 @@ mod tests {
                 Next::Take { topic_id: Y },
             ),
         ];
-        for (policy, desired, marked, there, partitions, wanted) in table {
+        for (policy, desired, marked, destination_id, partitions, wanted) in table {
             let inputs = Inputs {
                 policy,
                 desired,
                 marked,
-                there,
+                destination_id,
                 partitions: &partitions,
             };
             assert_eq!(next(&inputs), wanted, "{inputs:?}");
@@ -480,11 +480,11 @@ mod tests {
             (in_state(PartitionState::Failed), Y, Y, false),
             (in_state(PartitionState::Mirroring), Y, Y, false),
         ];
-        for (value, there, remembered, wanted) in table {
+        for (value, destination_id, remembered, wanted) in table {
             assert_eq!(
-                begins_anew(&value, there, remembered),
+                starts_from_scratch(&value, destination_id, remembered),
                 wanted,
-                "{value:?} {there} {remembered}"
+                "{value:?} {destination_id} {remembered}"
             );
         }
     }
@@ -496,7 +496,7 @@ mod tests {
         for crash_before in 0..6 {
             let mut partitions = all_of(&[in_state(PartitionState::Mirroring), failed(X, 7)]);
             let mut marked = None;
-            let mut there = Some(X);
+            let mut destination_id = Some(X);
             let mut deleted = 0;
             let mut seen = Vec::new();
             for step in 0..12 {
@@ -504,7 +504,7 @@ mod tests {
                     policy: Recreate,
                     desired: Mirroring,
                     marked,
-                    there,
+                    destination_id,
                     partitions: &partitions,
                 });
                 if step == crash_before {
@@ -515,11 +515,11 @@ mod tests {
                 match act {
                     Next::Begin { topic_id, .. } => marked = Some(topic_id),
                     Next::Delete { topic_id } => {
-                        assert_eq!(there, Some(topic_id));
-                        there = None;
+                        assert_eq!(destination_id, Some(topic_id));
+                        destination_id = None;
                         deleted += 1;
                     }
-                    Next::Create => there = Some(Y),
+                    Next::Create => destination_id = Some(Y),
                     Next::Take { topic_id } => {
                         assert_eq!(topic_id, Y);
                         marked = None;
@@ -528,8 +528,16 @@ mod tests {
                     Next::Nothing | Next::Withdraw { .. } | Next::Truncate { .. } => {}
                 }
             }
-            assert_eq!((marked, there, deleted), (None, Some(Y), 1), "{seen:?}");
-            assert!(partitions.iter().all(|(_, value)| begins_anew(value, Y, Y)));
+            assert_eq!(
+                (marked, destination_id, deleted),
+                (None, Some(Y), 1),
+                "{seen:?}"
+            );
+            assert!(
+                partitions
+                    .iter()
+                    .all(|(_, value)| starts_from_scratch(value, Y, Y))
+            );
         }
     }
 }

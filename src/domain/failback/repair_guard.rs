@@ -12,7 +12,7 @@ pub struct DivergenceFacts {
     /// A client has written the record at this offset.
     pub is_of_client: bool,
     /// The partition's end offset when mirroring began; `None` if the logs differed from the start.
-    pub adopted_below: Option<i64>,
+    pub adopted_end: Option<i64>,
     /// The partition's end offset after an earlier repair, since mirroring in this direction began.
     pub repaired_end: Option<i64>,
     /// The number of offsets that were never copied when this topic was first mirrored in the
@@ -57,7 +57,7 @@ impl DivergenceFacts {
     pub fn repair_guard(self) -> Option<RepairGuard> {
         // The source began as an incomplete copy of this topic, so a repair would remove the only
         // instance of the records that it never received.
-        let is_first_comparison = self.adopted_below.or(self.repaired_end).is_none();
+        let is_first_comparison = self.adopted_end.or(self.repaired_end).is_none();
         if self.never_copied > 0 && is_first_comparison {
             return Some(RepairGuard::Original(self.never_copied));
         }
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn only_a_stale_standby_is_repaired_automatically_and_only_once() {
         use RepairGuard::{Original, WrittenAgain};
-        for (is_of_client, adopted_below, repaired_end, never_copied, wanted) in [
+        for (is_of_client, adopted_end, repaired_end, never_copied, wanted) in [
             (true, None, None, 0, None),
             (true, Some(0), None, 0, None),
             (true, None, None, 3, Some(Original(3))),
@@ -119,7 +119,7 @@ mod tests {
             let found = DivergenceFacts {
                 offset: 5,
                 is_of_client,
-                adopted_below,
+                adopted_end,
                 repaired_end,
                 never_copied,
             };

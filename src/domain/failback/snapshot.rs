@@ -23,7 +23,7 @@ pub enum Link {
     NeverRan,
     /// The reverse mirror does not name this one as its pair. This mirror then starts a topic
     /// automatically only once, as in a failback that was set up manually.
-    OneSided,
+    NotMutual,
     /// Both mirrors name each other.
     Mutual,
     /// The other site does not mirror from this destination. This mirror then works as if it had no
@@ -43,7 +43,7 @@ impl Link {
         if !source.is_empty() && destination.is_some_and(|id| id != source) {
             Self::OtherCluster
         } else if pair.deleting || pair.pair.as_deref() != Some(mirror) {
-            Self::OneSided
+            Self::NotMutual
         } else {
             Self::Mutual
         }
@@ -258,8 +258,8 @@ mod tests {
         for (record, wanted) in [
             (None, Link::NeverRan),
             (Some(pair("here", Some("m"))), Link::Mutual),
-            (Some(pair("here", Some("x"))), Link::OneSided),
-            (Some(pair("here", None)), Link::OneSided),
+            (Some(pair("here", Some("x"))), Link::NotMutual),
+            (Some(pair("here", None)), Link::NotMutual),
             (Some(pair("third", Some("m"))), Link::OtherCluster),
         ] {
             assert_eq!(Link::of("m", Some("here"), record.as_ref()), wanted);

@@ -104,7 +104,7 @@ impl Successor {
             (Author::Itself | Author::Another, ..) => Self::Unseen,
             // A stopped first turn with an empty log is only a placeholder, stored for a partition
             // that the reverse mirror never mirrored.
-            (Author::Reverse, Some(0), _) if history.round == 1 => Self::Unseen,
+            (Author::Reverse, Some(0), _) if history.number == 1 => Self::Unseen,
             (Author::Reverse, Some(_), _) => Self::HasReturned,
             (Author::Reverse, None, Some(value)) if value.state == PartitionState::Mirroring => {
                 Self::Mirrors
@@ -345,7 +345,7 @@ mod tests {
     #[test]
     fn the_latest_mirroring_period_of_a_partition_shows_whether_a_failback_has_begun() {
         use PartitionState::{Failed, Mirroring, Stopped};
-        for (author, round, log_end, state, expected) in [
+        for (author, number, log_end, state, expected) in [
             (Author::Itself, 2, Some(9), Mirroring, Successor::Unseen),
             (Author::Another, 2, None, Stopped, Successor::HasReturned),
             (Author::Reverse, 2, None, Mirroring, Successor::Mirrors),
@@ -354,7 +354,7 @@ mod tests {
             (Author::Reverse, 1, Some(0), Stopped, Successor::Unseen),
         ] {
             let history = History {
-                round,
+                number,
                 log_end,
                 copied_end: 7,
                 ..History::unknown(Default::default())

@@ -6,7 +6,7 @@
 //! records, sync the consumer offsets, and compare the end offsets once more:
 //!
 //! ```text
-//! Check ──► Quiet ──► Records ──► Commits ──► Compare ──► Stop
+//! Check ──► Quiet ──► Records ──► Offsets ──► Compare ──► Stop
 //!             ▲──────────┴───────────────────────┘ an end of the source has moved
 //! ```
 //!
@@ -15,8 +15,7 @@
 //! replicated every offset. Only a write fence keeps producers from writing after that read.
 //! Records that they still write are late writes, which the source watch reports.
 //!
-//! `Commits` is the released name of the step that syncs the consumer offsets. The caller runs the
-//! steps from `Stop` on.
+//! The caller runs the steps from `Stop` on.
 //!
 //! The end offsets that prove the source quiet are kept only in memory. If another process takes
 //! over the switch, it therefore goes back to `Quiet`, and again sets the write fence.
@@ -261,7 +260,7 @@ impl Progress {
             }
             Event::Unresponsive(reason) | Event::Waiting(reason) => {
                 // Groups can commit offsets during the wait, so an earlier sync no longer counts.
-                self.step = self.step.min(SwitchStep::Commits);
+                self.step = self.step.min(SwitchStep::Offsets);
                 self.wait(reason)
             }
             Event::Read { asked_at, logs } if self.step == SwitchStep::Check => {
@@ -420,7 +419,7 @@ impl Progress {
         });
         if unrecorded.is_some() && self.awaits_recorded_ends(now) {
             // Groups can commit offsets during this wait, so the switch goes back to syncing them.
-            self.step = SwitchStep::Commits;
+            self.step = SwitchStep::Offsets;
             self.reason = unrecorded;
             return SwitchAction::ReadLater;
         }
@@ -430,10 +429,10 @@ impl Progress {
             return SwitchAction::Stop;
         }
 
-        if self.step != SwitchStep::Commits {
+        if self.step != SwitchStep::Offsets {
             self.reason = None;
         }
-        self.step = SwitchStep::Commits;
+        self.step = SwitchStep::Offsets;
         SwitchAction::SyncOffsets
     }
 
@@ -458,7 +457,7 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
-    use SwitchStep::{Check, Commits, Compare, Quiet, Records};
+    use SwitchStep::{Check, Compare, Offsets, Quiet, Records};
 
     use super::*;
 
@@ -639,7 +638,7 @@ mod tests {
             let action = read_recorded(&mut switch, at, [10; 3], Some(9));
             assert_eq!(
                 (action, switch.step()),
-                (SwitchAction::ReadLater, Commits),
+                (SwitchAction::ReadLater, Offsets),
                 "{at}"
             );
             let wanted = "the process that mirrors t-0 has not recorded its end offset";
@@ -678,7 +677,7 @@ mod tests {
             assert_eq!(read(&mut switch, at, [end; 3]), SwitchAction::ReadLater);
         }
         assert_eq!(read(&mut switch, 5_000, [2; 3]), SwitchAction::SyncOffsets);
-        assert_eq!(switch.step(), Commits);
+        assert_eq!(switch.step(), Offsets);
         let action = read(&mut switch, 60_000, [3; 3]);
         assert!(
             gives_up(&action, "eu is still receiving records in t-0"),
@@ -702,9 +701,9 @@ mod tests {
         let mut switch = at_compare();
         for at in [400, 500] {
             switch.on(Event::Waiting("open".into()), ms(at));
-            assert_eq!((switch.step(), switch.reason()), (Commits, Some("open")));
+            assert_eq!((switch.step(), switch.reason()), (Offsets, Some("open")));
             assert_eq!(read(&mut switch, at, [10; 3]), SwitchAction::SyncOffsets);
-            assert_eq!((switch.step(), switch.reason()), (Commits, Some("open")));
+            assert_eq!((switch.step(), switch.reason()), (Offsets, Some("open")));
         }
         // The open transaction has ended, and its marker has moved the source's end offset.
         assert_eq!(switch.on(Event::OffsetsSynced, ms(600)), SwitchAction::Read);

@@ -9,9 +9,9 @@ use crate::state_topic::state::PartitionState;
 /// which take 6 MB. Brokers free only whole segments, so smaller steps would not help.
 const TRIM_EVERY: i64 = 10_000_000;
 
-/// The lead-in of a copy, for which `Prefix` is the released name. It is filled, and then removed.
+/// The lead-in of a copy. It is filled, and then removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Prefix<T> {
+pub struct LeadIn<T> {
     /// The destination offset at which filling began.
     pub first_offset: i64,
     /// When filling began.
@@ -26,7 +26,7 @@ pub enum Beginning {
     /// The next record of the source; nothing has to be filled before it.
     Record,
     /// Fillers for the lead-in.
-    Prefix {
+    LeadIn {
         /// The number of offsets to fill.
         offsets: i64,
         /// The first offset of the source's log.
@@ -61,7 +61,7 @@ impl<T: TimePoint> State<T> {
         let is_removed = logs.destination_start >= Some(end_offset);
 
         if is_lead_in && !is_removed {
-            Beginning::Prefix {
+            Beginning::LeadIn {
                 offsets: end_offset.saturating_sub(cursor),
                 end_offset,
             }
@@ -93,7 +93,7 @@ impl<T: TimePoint> State<T> {
             // The source's log begins at the end of the lead-in, so the source has none of the
             // offsets that are deleted here.
             Self::Aligning {
-                prefix: Some(lead_in),
+                lead_in: Some(lead_in),
                 ..
             } => match lead_in.end_offset {
                 end_offset if replicated >= end_offset => end_offset,
@@ -109,7 +109,7 @@ impl<T: TimePoint> State<T> {
             // Mirroring is stopping, and the log has nothing but the fillers of a lead-in, which
             // consumers should not see.
             Self::Stopping {
-                only_prefix: true, ..
+                only_lead_in: true, ..
             } => replicated,
             _ => return None,
         };
@@ -126,14 +126,14 @@ mod tests {
     use crate::partition::{Stop, Trim};
 
     fn aligning(unread: bool, end_offset: Option<i64>) -> State<Duration> {
-        let prefix = end_offset.map(|end_offset| Prefix {
+        let lead_in = end_offset.map(|end_offset| LeadIn {
             first_offset: 0,
             begun_at: Duration::ZERO,
             end_offset,
         });
         State::Aligning {
             unread,
-            prefix,
+            lead_in,
             incomparable: None,
             trim: Trim::Idle,
         }
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn only_a_new_partition_without_consumers_fills_the_offsets_below_the_log_start() {
-        let lead_in = |offsets, end_offset| Beginning::Prefix {
+        let lead_in = |offsets, end_offset| Beginning::LeadIn {
             offsets,
             end_offset,
         };
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn expired_offsets_filled_with_empty_records_are_deleted_before_mirroring_resumes() {
-        let lead_in = |offsets| Beginning::Prefix {
+        let lead_in = |offsets| Beginning::LeadIn {
             offsets,
             end_offset: 50,
         };
@@ -202,9 +202,9 @@ mod tests {
     #[test]
     fn the_log_start_offset_follows_the_source_but_never_passes_the_high_watermark() {
         use PartitionState::{EpochFencing, Mirroring};
-        let stopping = |only_prefix| State::Stopping {
+        let stopping = |only_lead_in| State::Stopping {
             stop: Stop::Drain,
-            only_prefix,
+            only_lead_in,
             incomparable: None,
             trim: Trim::Idle,
         };

@@ -593,7 +593,7 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
     fn copy(&mut self, copied: i64, inputs: &BulkInputs<'_, T>) -> BulkTask {
         self.copied = copied;
         match self.stage {
-            FillStage::Prefix => BulkTask::Wait,
+            FillStage::Gap => BulkTask::Wait,
             FillStage::None => self.decide(inputs),
             FillStage::Filling => self.fill(inputs),
             // An empty log has no filler. The topic was replaced, or the first batch was rejected.

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use super::beginning::Prefix;
+use super::beginning::LeadIn;
 use super::failure::{Cause, Failure};
 use super::logs::SourceEnds;
 use super::recorded::{Desired, Recorded};
@@ -58,7 +58,7 @@ pub enum Event<T> {
     /// the destination.
     SourceContinued,
     /// The lead-in that must be filled before the first record.
-    LeadIn(Option<Prefix<T>>),
+    LeadIn(Option<LeadIn<T>>),
     /// Asks to begin copying, if the logs agree and the topic is held.
     Copy,
     /// The destination has all offsets below this offset.
@@ -187,10 +187,11 @@ pub enum Report<T> {
     NextProducerId {
         generation: i32,
     },
-    /// The destination's log ends at `end`. `fenced` says that no late append can land there.
+    /// The destination's log ends at `end`. `no_late_appends` says that no late append can land
+    /// there.
     Stopped {
         end: i64,
-        fenced: bool,
+        no_late_appends: bool,
     },
     Failed(FailureReport<T>),
 }

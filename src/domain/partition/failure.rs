@@ -8,7 +8,7 @@ use crate::partition::retry::RetryPolicy;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// The error may be temporary, so the partition is retried.
-    Passing,
+    Retriable,
     /// An operator has to act.
     Permanent,
     /// The destination differs from the source.
@@ -33,7 +33,7 @@ impl Cause {
     /// True if an operator has to act.
     pub fn is_permanent(self) -> bool {
         match self {
-            Self::Passing => false,
+            Self::Retriable => false,
             Self::Permanent | Self::Diverged { .. } => true,
             Self::Topic { is_permanent } => is_permanent,
         }
@@ -45,8 +45,8 @@ impl Cause {
 pub struct Failure<T> {
     /// The reason, as the state topic stores it.
     pub reason: String,
-    /// How the failure ends. The name is released.
-    pub way_out: Recovery<T>,
+    /// How the failure ends.
+    pub recovery: Recovery<T>,
     /// The failure has been written to the state topic. So if the state topic shows a state other
     /// than FAILED, that state is newer than the failure.
     pub written: bool,
@@ -70,10 +70,10 @@ impl<T: TimePoint> Recovery<T> {
     /// The recovery from a new failure after `attempts` failures in a row. `jitter` is from 0 to 1.
     pub fn of_new(cause: Cause, attempts: u32, policy: &RetryPolicy, now: T, jitter: f64) -> Self {
         match cause {
-            Cause::Passing if !policy.exhausted(attempts) => {
+            Cause::Retriable if !policy.exhausted(attempts) => {
                 Self::Retry(now + policy.delay(attempts, jitter))
             }
-            Cause::Passing | Cause::Permanent | Cause::Diverged { .. } => Self::Operator,
+            Cause::Retriable | Cause::Permanent | Cause::Diverged { .. } => Self::Operator,
             Cause::Topic { is_permanent } => Self::Topic { is_permanent },
         }
     }
@@ -94,7 +94,7 @@ impl<T: TimePoint> Recovery<T> {
 impl<T: TimePoint> Failure<T> {
     /// The time of the next retry of this partition.
     pub fn retry_at(&self) -> Option<T> {
-        match self.way_out {
+        match self.recovery {
             Recovery::Retry(at) => Some(at),
             Recovery::Operator | Recovery::Topic { .. } => None,
         }
@@ -102,7 +102,7 @@ impl<T: TimePoint> Failure<T> {
 
     /// True if an operator has to act.
     pub fn is_permanent(&self) -> bool {
-        match self.way_out {
+        match self.recovery {
             Recovery::Retry(_) => false,
             Recovery::Operator => true,
             Recovery::Topic { is_permanent } => is_permanent,
@@ -111,7 +111,7 @@ impl<T: TimePoint> Failure<T> {
 
     /// True if the whole topic is at fault.
     pub fn is_of_topic(&self) -> bool {
-        matches!(self.way_out, Recovery::Topic { .. })
+        matches!(self.recovery, Recovery::Topic { .. })
     }
 }
 
@@ -130,10 +130,10 @@ mod tests {
             max_attempts: 3,
         };
         let retry = |after: u64| Recovery::Retry(seconds(100 + after));
-        for (cause, attempts, way_out) in [
-            (Cause::Passing, 0, retry(1)),
-            (Cause::Passing, 2, retry(4)),
-            (Cause::Passing, 3, Recovery::Operator),
+        for (cause, attempts, recovery) in [
+            (Cause::Retriable, 0, retry(1)),
+            (Cause::Retriable, 2, retry(4)),
+            (Cause::Retriable, 3, Recovery::Operator),
             (Cause::Permanent, 0, Recovery::Operator),
             (Cause::Diverged { offset: 7 }, 0, Recovery::Operator),
             (
@@ -143,10 +143,10 @@ mod tests {
             ),
         ] {
             let found = Recovery::of_new(cause, attempts, &policy, seconds(100), 0.5);
-            assert_eq!(found, way_out, "{cause:?} {attempts}");
+            assert_eq!(found, recovery, "{cause:?} {attempts}");
         }
         // The count in the state topic includes the failure itself, so it starts at 1.
-        for (attempts, way_out) in [
+        for (attempts, recovery) in [
             (-1, Recovery::Operator),
             (0, retry(1)),
             (1, retry(1)),
@@ -154,7 +154,7 @@ mod tests {
             (3, Recovery::Operator),
         ] {
             let found = Recovery::of_recorded(attempts, &policy, seconds(100), 0.5);
-            assert_eq!(found, way_out, "{attempts}");
+            assert_eq!(found, recovery, "{attempts}");
         }
     }
 }

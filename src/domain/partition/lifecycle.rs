@@ -19,13 +19,6 @@
 //!   response was lost, or if an earlier owner may have sent one (`late.rs`).
 //! - The owner writes STOPPED with the end of the log. The coordinator then makes the topic
 //!   writable.
-//!
-//! # Released names
-//!
-//! `After::StandAside` means "wait for a repair", `Task::LookAnew` "resume", and `Next::BeginAnew`
-//! "compare the logs as for a new partition". `Task::Fence`, `Stop::Unfenced` and `fenced` are
-//! about the epoch barrier, `prefix` is the lead-in, and `way_out` says how a failure ends.
-//! `FillStage::Prefix` means that a gap is being filled.
 
 use super::events::{Effect, Event, FailureReport, GiveUpReason, Now, Report};
 use super::failure::{Cause, Failure, Recovery};
@@ -169,7 +162,7 @@ impl<T: TimePoint> Lifecycle<T> {
             (Event::SourceContinued, state) if state.copies() && now.machine.is_positioned() => {
                 return vec![self.replace_machine(Effect::Restart)];
             }
-            (Event::LeadIn(lead_in), State::Aligning { prefix, .. }) => *prefix = lead_in,
+            (Event::LeadIn(new), State::Aligning { lead_in, .. }) => *lead_in = new,
             (Event::Copy, state) if state.works() => return self.copy(now),
             (Event::Acknowledged(end), _) => return self.acknowledged(end, now),
             (Event::SourceLeader { unconfirmed_since }, state) if now.recorded.is_settled() => {
@@ -189,7 +182,7 @@ impl<T: TimePoint> Lifecycle<T> {
                     return vec![write(PartitionState::Paused)];
                 }
                 After::Pause => {}
-                After::StandAside => return self.wait_for_repair(now),
+                After::AwaitRepair => return self.wait_for_repair(now),
                 After::Leave => return vec![Effect::Release],
             },
             (Event::StopStep(inputs), _) => return self.continue_stop(&inputs),
@@ -213,7 +206,7 @@ impl<T: TimePoint> Lifecycle<T> {
             // caller has logged a warning.
             (Event::BarrierRejected { until }, State::Stopping { stop, .. }) => {
                 let end = now.machine.acknowledged_end();
-                *stop = Stop::Unfenced { end, until };
+                *stop = Stop::BarrierRejected { end, until };
             }
             _ => {}
         }
@@ -279,10 +272,10 @@ impl<T: TimePoint> Lifecycle<T> {
     fn trimmed(&mut self, start: i64) -> Effects<T> {
         self.state.set_trim(Trim::Idle);
 
-        if let State::Aligning { prefix, .. } = &mut self.state
-            && prefix.is_some_and(|lead_in| start >= lead_in.end_offset)
+        if let State::Aligning { lead_in, .. } = &mut self.state
+            && lead_in.is_some_and(|lead_in| start >= lead_in.end_offset)
         {
-            *prefix = None;
+            *lead_in = None;
             return vec![Effect::Copy];
         }
         Vec::new()
@@ -293,7 +286,7 @@ impl<T: TimePoint> Lifecycle<T> {
         let desired = self.desired.unwrap_or_default();
         // The coordinator has marked the topic for a repair, and waits until no owner appends.
         if desired.recreating.is_some() {
-            return self.drain(After::StandAside);
+            return self.drain(After::AwaitRepair);
         }
 
         let is_settled = now.recorded.is_settled();
@@ -319,7 +312,7 @@ impl<T: TimePoint> Lifecycle<T> {
             (Next::Stop, State::Stopping { .. }) => vec![Effect::Advance],
             (Next::Stop, _) => self.begin_stop(now),
             (Next::Pause, _) => self.drain(After::Pause),
-            (Next::BeginAnew, _) => {
+            (Next::Realign, _) => {
                 self.attempts = 0;
                 vec![write_without_attempts(PartitionState::LogTruncation)]
             }
@@ -359,9 +352,9 @@ impl<T: TimePoint> Lifecycle<T> {
         if !now.is_held() {
             // Writing the offset up to which the logs agree tells the coordinator that the topic is
             // a copy of the source's. It then holds the topic.
-            let adopt = (recorded.adopted_below < 0 && now.recorded.is_settled()).then(|| {
+            let adopt = (recorded.adopted_end < 0 && now.recorded.is_settled()).then(|| {
                 Effect::Write(PartitionWrite {
-                    adopted_below: Some(offset),
+                    adopted_end: Some(offset),
                     ..PartitionWrite::default()
                 })
             });
@@ -371,12 +364,12 @@ impl<T: TimePoint> Lifecycle<T> {
         match self.state {
             // The lead-in is filled and trimmed before MIRRORING is written.
             State::Aligning {
-                prefix: Some(_), ..
+                lead_in: Some(_), ..
             } => vec![Effect::Append],
             // A gap was filled with empty records. No real record may follow them until a trim has
             // removed them.
-            State::Aligning { .. } if recorded.fill_stage == FillStage::Prefix => Vec::new(),
-            State::Copying { .. } if recorded.fill_stage == FillStage::Prefix => {
+            State::Aligning { .. } if recorded.fill_stage == FillStage::Gap => Vec::new(),
+            State::Copying { .. } if recorded.fill_stage == FillStage::Gap => {
                 self.state = State::aligning();
                 vec![Effect::Restart]
             }
@@ -563,7 +556,7 @@ impl<T: TimePoint> Lifecycle<T> {
         let is_repeated = attempt > 0 || self.has_failed_for(&reason);
         let failure = Failure {
             reason,
-            way_out: Recovery::of_new(cause, attempt, now.retry, now.time, self.jitter),
+            recovery: Recovery::of_new(cause, attempt, now.retry, now.time, self.jitter),
             written: false,
         };
 
@@ -602,7 +595,7 @@ impl<T: TimePoint> Lifecycle<T> {
             "the partition failed under an earlier owner, which recorded no reason";
         let failure = Failure {
             reason: reason.unwrap_or(unknown_reason).to_owned(),
-            way_out: Recovery::of_recorded(
+            recovery: Recovery::of_recorded(
                 recorded.retry_attempt,
                 now.retry,
                 now.time,
@@ -650,7 +643,7 @@ impl<T: TimePoint> Lifecycle<T> {
 
         self.state = State::Failed(Failure {
             reason: reason.to_owned(),
-            way_out: Recovery::Operator,
+            recovery: Recovery::Operator,
             written,
         });
         [Effect::EndWork].into_iter().chain(write).collect()
@@ -704,7 +697,7 @@ impl<T: TimePoint> Lifecycle<T> {
                 GiveUpReason::Halted(format!("the partition was FAILED: {}", failure.reason))
             }
             (None, PartitionState::LogTruncation) => GiveUpReason::NeverMirroring,
-            (None, _) if recorded.fill_stage == FillStage::Prefix => {
+            (None, _) if recorded.fill_stage == FillStage::Gap => {
                 GiveUpReason::Other("the partition was filling a gap".to_owned())
             }
             (
@@ -723,7 +716,7 @@ impl<T: TimePoint> Lifecycle<T> {
         match &self.state {
             State::Unknown
             | State::Draining {
-                after: After::StandAside,
+                after: After::AwaitRepair,
                 ..
             } => false,
             State::Failed(failure) => failure.written,
@@ -745,9 +738,15 @@ impl<T: TimePoint> Lifecycle<T> {
             Task::StandStill => Effect::StandStill,
             Task::AskEnds => Effect::ReadSourceEnds,
             Task::AskUndecided(range) => Effect::ReadUndecided(range),
-            Task::LookAnew => self.replace_machine(Effect::Restart),
-            Task::Fence => Effect::Barrier,
-            Task::Report { end, fenced } => Effect::Report(Report::Stopped { end, fenced }),
+            Task::Resume => self.replace_machine(Effect::Restart),
+            Task::Barrier => Effect::Barrier,
+            Task::Report {
+                end,
+                no_late_appends,
+            } => Effect::Report(Report::Stopped {
+                end,
+                no_late_appends,
+            }),
             Task::Write { end } => Effect::WriteStopped(end),
         };
         vec![effect, Effect::Advance]
@@ -882,7 +881,7 @@ mod tests {
     fn retried_at(seconds: u64) -> State<Duration> {
         State::Failed(Failure {
             reason: "broken".to_owned(),
-            way_out: Recovery::Retry(Duration::from_secs(seconds)),
+            recovery: Recovery::Retry(Duration::from_secs(seconds)),
             written: true,
         })
     }
@@ -1005,13 +1004,13 @@ mod tests {
     fn stopping_a_failed_partition_counts_missing_records_only_if_the_cause_is_known() {
         let waiting_for_repair = State::Failed(Failure {
             reason: WAITS_FOR_RECREATION.to_owned(),
-            way_out: Recovery::Operator,
+            recovery: Recovery::Operator,
             written: false,
         });
         for (state, counts) in [
             (retried_at(11), true),
             (State::Unknown, false),
-            (State::Unknown.draining(After::StandAside), false),
+            (State::Unknown.draining(After::AwaitRepair), false),
             (waiting_for_repair, false),
         ] {
             let case = format!("{state:?}");
@@ -1028,7 +1027,7 @@ mod tests {
     fn a_partition_stops_mirroring_before_its_failure_is_written() {
         // The cause, the written number of attempts, and the second of the retry.
         for (cause, attempts, retry_at) in [
-            (Cause::Passing, Some(1), Some(11)),
+            (Cause::Retriable, Some(1), Some(11)),
             (Cause::Permanent, Some(-1), None),
             (Cause::Diverged { offset: 5 }, Some(-1), None),
             (

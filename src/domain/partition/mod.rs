@@ -34,7 +34,7 @@ mod takeover_failures;
 mod undecided;
 mod waits;
 
-pub use beginning::{Beginning, Prefix};
+pub use beginning::{Beginning, LeadIn};
 pub use bulk::{
     Bounds, Bulk, BulkInputs, BulkTask, Checked, Gate, PAST_HORIZON, PartitionWork, ROLL_MS,
 };

@@ -1,7 +1,6 @@
 //! What the owner of a partition knows about its entry in the state topic: the state that the
 //! operator wants, the recorded state, and the write that is queued or in flight. Writes are
-//! coalesced, but a known data loss (the field `doubts`) is never dropped. The caller sends the
-//! writes.
+//! coalesced, but a known data loss is never dropped. The caller sends the writes.
 
 use crate::shard::PartitionWrite;
 use crate::state_topic::state::{DesiredState, PartitionState};
@@ -75,8 +74,8 @@ impl Recorded {
 
     /// Returns the known data loss of the partition, whether or not it is in the state topic yet.
     pub fn data_loss(&self) -> DataLoss {
-        let queued = self.queued.as_ref().and_then(|write| write.doubts);
-        queued.unwrap_or(self.value.doubts)
+        let queued = self.queued.as_ref().and_then(|write| write.data_loss);
+        queued.unwrap_or(self.value.data_loss)
     }
 
     /// True if the partition has a known gap that may not be in the state topic yet.
@@ -96,7 +95,7 @@ impl Recorded {
     pub fn queue_data_loss(&mut self, data_loss: DataLoss) -> bool {
         let is_new = data_loss != self.data_loss();
         if is_new {
-            self.queued.get_or_insert_default().doubts = Some(data_loss);
+            self.queued.get_or_insert_default().data_loss = Some(data_loss);
         }
         is_new
     }
@@ -105,7 +104,7 @@ impl Recorded {
     pub fn begin_write(&mut self) -> Option<PartitionWrite> {
         let mut write = self.queued.take()?;
         // These losses count as known from now on. New losses are added to them and written next.
-        self.value.doubts = write.doubts.unwrap_or(self.value.doubts);
+        self.value.data_loss = write.data_loss.unwrap_or(self.value.data_loss);
 
         write.expected_state_epoch = Some(self.value.state_epoch);
         self.is_writing = true;
@@ -125,9 +124,9 @@ impl Recorded {
     /// Handles a rejected write. Only its data loss is written again, on top of the state that is
     /// [read](Self::read) next.
     pub fn refused(&mut self, write: &PartitionWrite) {
-        let later = self.queued.take().and_then(|later| later.doubts);
-        self.queued = later.or(write.doubts).map(|doubts| PartitionWrite {
-            doubts: Some(doubts),
+        let later = self.queued.take().and_then(|later| later.data_loss);
+        self.queued = later.or(write.data_loss).map(|data_loss| PartitionWrite {
+            data_loss: Some(data_loss),
             ..PartitionWrite::default()
         });
     }
@@ -192,7 +191,10 @@ mod tests {
                 None => recorded.queue(write_state(PartitionState::Pausing)),
             }
             ending(&mut recorded, first);
-            assert_eq!(recorded.queued.unwrap().doubts.unwrap().gap, Some(wanted));
+            assert_eq!(
+                recorded.queued.unwrap().data_loss.unwrap().gap,
+                Some(wanted)
+            );
         }
     }
 }

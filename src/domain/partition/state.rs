@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::beginning::Prefix;
+use super::beginning::LeadIn;
 use super::failure::{Failure, Recovery};
 use super::stop::{Stop, TimePoint};
 use super::waits::{HeldBack, Incomparable, Trim};
@@ -27,7 +27,7 @@ pub enum State<T> {
         /// The destination has no record that a consumer could have read.
         unread: bool,
         /// The lead-in, which is filled first, and then removed.
-        prefix: Option<Prefix<T>>,
+        lead_in: Option<LeadIn<T>>,
         /// Why both logs cannot be compared now.
         incomparable: Option<Incomparable<T>>,
         /// The state of the DeleteRecords request that advances the destination's log start offset.
@@ -55,7 +55,7 @@ pub enum State<T> {
         stop: Stop<T>,
         /// The destination has nothing but the fillers of a partly filled lead-in. Consumers should
         /// not see them, so they are removed.
-        only_prefix: bool,
+        only_lead_in: bool,
         /// Why both logs cannot be compared now.
         incomparable: Option<Incomparable<T>>,
         /// The state of the DeleteRecords request, as in `Aligning`.
@@ -72,9 +72,8 @@ pub enum After {
     Pause,
     /// Another process takes the partition over.
     Leave,
-    /// The partition becomes FAILED, so that the coordinator may repair its topic. The name is
-    /// released.
-    StandAside,
+    /// The partition becomes FAILED, so that the coordinator may repair its topic.
+    AwaitRepair,
 }
 
 impl<T: TimePoint> State<T> {
@@ -82,7 +81,7 @@ impl<T: TimePoint> State<T> {
     pub fn aligning() -> Self {
         Self::Aligning {
             unread: false,
-            prefix: None,
+            lead_in: None,
             incomparable: None,
             trim: Trim::Idle,
         }
@@ -145,9 +144,9 @@ impl<T: TimePoint> State<T> {
     }
 
     /// The lead-in that is being filled and removed.
-    pub fn prefix(&self) -> Option<Prefix<T>> {
+    pub fn lead_in(&self) -> Option<LeadIn<T>> {
         match self {
-            Self::Aligning { prefix, .. } => *prefix,
+            Self::Aligning { lead_in, .. } => *lead_in,
             _ => None,
         }
     }
@@ -183,7 +182,7 @@ impl<T: TimePoint> State<T> {
             Self::Unknown => PartitionState::Unknown,
             Self::Resting
             | Self::Draining {
-                after: After::Leave | After::StandAside,
+                after: After::Leave | After::AwaitRepair,
                 ..
             } => recorded,
             Self::Aligning { .. } => PartitionState::LogTruncation,
@@ -237,13 +236,16 @@ impl<T: TimePoint> State<T> {
         may_catch_up: bool,
         now: T,
     ) -> Self {
-        let (was_copied, only_prefix) = match self {
+        let (was_copied, only_lead_in) = match self {
             // A failed partition was not copying, so it stops where it is, without the last
             // records.
             Self::Failed(_) => (false, false),
-            Self::Aligning { unread, prefix, .. } if before == PartitionState::LogTruncation => {
-                (is_aligned && prefix.is_none(), *unread && prefix.is_some())
-            }
+            Self::Aligning {
+                unread, lead_in, ..
+            } if before == PartitionState::LogTruncation => (
+                is_aligned && lead_in.is_none(),
+                *unread && lead_in.is_some(),
+            ),
             Self::Copying { .. } if before == PartitionState::LogTruncation => (is_aligned, false),
             _ => {
                 let copied = [PartitionState::Mirroring, PartitionState::EpochFencing];
@@ -253,7 +255,7 @@ impl<T: TimePoint> State<T> {
 
         Self::Stopping {
             stop: Stop::begin(was_copied && may_catch_up, now),
-            only_prefix,
+            only_lead_in,
             incomparable: self.incomparable().cloned(),
             trim: self.trim(),
         }
@@ -277,7 +279,7 @@ impl<T: TimePoint> State<T> {
             (DesiredState::Paused, S::EpochFencing) => Next::Write(S::Mirroring),
             (DesiredState::Paused, _) => Next::Rest,
 
-            (DesiredState::Mirroring, S::Failed) if inputs.topic_is_another => Next::BeginAnew,
+            (DesiredState::Mirroring, S::Failed) if inputs.topic_is_another => Next::Realign,
             // A retry is already under way, and will write its result to the state topic.
             (DesiredState::Mirroring, S::Failed) if matches!(self, Self::Aligning { .. }) => {
                 Next::GoOn
@@ -294,7 +296,7 @@ impl<T: TimePoint> State<T> {
                     Self::Failed(failure) if failure.written => Next::Start,
                     // The state topic does not have the failure yet.
                     Self::Failed(_) if !inputs.is_settled => Next::GoOn,
-                    Self::Failed(failure) => match failure.way_out {
+                    Self::Failed(failure) => match failure.recovery {
                         Recovery::Topic { is_permanent: true } => Next::WriteFailure,
                         Recovery::Topic { .. } => Next::GoOn,
                         Recovery::Retry(_) | Recovery::Operator => Next::Start,
@@ -336,7 +338,7 @@ pub enum Next {
     /// Copying ends, and the last responses are awaited.
     Pause,
     /// The logs are compared as if the partition were new.
-    BeginAnew,
+    Realign,
     /// The partition stays FAILED, and its retry is planned.
     Retry,
     /// The logs are compared, then records are copied.
@@ -362,10 +364,10 @@ mod tests {
         }
     }
 
-    fn failed(way_out: Recovery<Duration>, written: bool) -> State<Duration> {
+    fn failed(recovery: Recovery<Duration>, written: bool) -> State<Duration> {
         State::Failed(Failure {
             reason: "broken".to_owned(),
-            way_out,
+            recovery,
             written,
         })
     }
@@ -379,7 +381,7 @@ mod tests {
             Next::WriteFailure => S::Failed,
             Next::Stop => S::Stopped,
             Next::Pause => S::Paused,
-            Next::BeginAnew => S::LogTruncation,
+            Next::Realign => S::LogTruncation,
             Next::Retry | Next::Start => S::Mirroring,
         })
     }
@@ -498,20 +500,20 @@ mod tests {
     #[test]
     fn only_a_partition_that_was_mirroring_catches_up_before_it_stops() {
         use PartitionState::{EpochFencing, Failed, LogTruncation, Mirroring, Paused};
-        let prefix = Prefix {
+        let lead_in = LeadIn {
             first_offset: 0,
             begun_at: Duration::ZERO,
             end_offset: 50,
         };
         let filling = |unread| State::Aligning {
             unread,
-            prefix: Some(prefix),
+            lead_in: Some(lead_in),
             incomparable: None,
             trim: Trim::Idle,
         };
         // The state, the state before STOPPING, whether the last records are copied, and whether
         // the destination has only a lead-in.
-        for (current, before, copies, only_prefix) in [
+        for (current, before, copies, only_lead_in) in [
             (State::aligning().copying(), Mirroring, true, false),
             (State::aligning().copying(), EpochFencing, true, false),
             // Another process has begun the stop, before the partition was reassigned.
@@ -532,11 +534,11 @@ mod tests {
                 let removes = matches!(
                     stopping,
                     State::Stopping {
-                        only_prefix: true,
+                        only_lead_in: true,
                         ..
                     }
                 );
-                assert_eq!(removes, only_prefix, "{current:?}");
+                assert_eq!(removes, only_lead_in, "{current:?}");
             }
         }
         let stopping = State::aligning().stopping(LogTruncation, false, true, Duration::ZERO);
@@ -548,7 +550,7 @@ mod tests {
         use PartitionState as S;
         let stopping = State::Stopping {
             stop: Stop::Drain,
-            only_prefix: false,
+            only_lead_in: false,
             incomparable: None,
             trim: Trim::Idle,
         };

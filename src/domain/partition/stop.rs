@@ -2,12 +2,12 @@
 //! to it: copy the last records, await the last responses, write the epoch barrier, and wait for
 //! its replication. `Stop::next` returns the next task, and the caller runs it.
 //!
-//! The released names `Fence` and `Unfenced` refer to the epoch barrier, not to ACLs. If no append
-//! can be late (`late.rs`), the step `Fence` writes nothing, and only checks where the log ends.
+//! If no append can be late (`late.rs`), the step `Barrier` writes nothing, and only checks where
+//! the log ends.
 //!
 //! ```text
-//! CatchUp ──► AskUndecided ──► CatchUp ──► Drain ──► Fence ──► Replicate ──► End
-//!    └────────────────────────────────────▲            └──► Unfenced ────────▲
+//! CatchUp ──► AskUndecided ──► CatchUp ──► Drain ──► Barrier ──► Replicate ──► End
+//!    └────────────────────────────────────▲            └──► BarrierRejected ───▲
 //! ```
 
 use std::ops::{Add, Range};
@@ -43,12 +43,12 @@ pub enum Stop<T> {
     /// Nothing more is fetched or sent, and the last responses are awaited.
     Drain,
     /// The epoch barrier is being written, or the end of the log is being checked.
-    Fence {
+    Barrier {
         /// Its offset; `None` until the end of the destination's log is known.
         offset: Option<i64>,
     },
     /// The destination has rejected the barrier, so the stop waits until no late append can arrive.
-    Unfenced {
+    BarrierRejected {
         /// The end of the destination's log, exclusive.
         end: i64,
         /// Appends of a process that mirrored the partition earlier can arrive until this time.
@@ -148,18 +148,17 @@ pub enum Task {
     AskUndecided(Range<i64>),
     /// Give up on the last records, because the source sends none.
     GiveUp,
-    /// Resume: ask the destination where its log ends. The source no longer matters. The name is
-    /// released.
-    LookAnew,
+    /// Ask the destination where its log ends. The source no longer matters.
+    Resume,
     /// Write an epoch barrier if a late append is still possible. Otherwise only check where the
     /// log ends.
-    Fence,
+    Barrier,
     /// The partition is stopped. Report it.
     Report {
         /// The end of the destination's log, exclusive.
         end: i64,
         /// True if no late append can land.
-        fenced: bool,
+        no_late_appends: bool,
     },
     /// Write STOPPED.
     Write {
@@ -234,18 +233,18 @@ impl<T: TimePoint> Stop<T> {
             // assigned the partition either.
             Self::Drain if inputs.is_silent && inputs.may_decide => match inputs.cursor {
                 None if inputs.is_same_topic => {
-                    *self = Self::Fence { offset: None };
-                    Task::LookAnew
+                    *self = Self::Barrier { offset: None };
+                    Task::Resume
                 }
                 cursor => self.begin_barrier(cursor.unwrap_or(inputs.copied), inputs),
             },
-            Self::Fence { offset: None } if inputs.is_silent && inputs.may_decide => {
+            Self::Barrier { offset: None } if inputs.is_silent && inputs.may_decide => {
                 match inputs.cursor {
                     Some(cursor) => self.begin_barrier(cursor, inputs),
                     None => Task::Wait,
                 }
             }
-            Self::Unfenced { end, until } if *until <= now => {
+            Self::BarrierRejected { end, until } if *until <= now => {
                 let end = *end;
                 self.end(end, false)
             }
@@ -257,8 +256,8 @@ impl<T: TimePoint> Stop<T> {
             // write may have been rejected when another process wrote concurrently.
             Self::End { end } if inputs.may_write => Task::Write { end: *end },
             Self::Drain
-            | Self::Fence { .. }
-            | Self::Unfenced { .. }
+            | Self::Barrier { .. }
+            | Self::BarrierRejected { .. }
             | Self::Replicate { .. }
             | Self::End { .. } => Task::Wait,
         }
@@ -269,15 +268,18 @@ impl<T: TimePoint> Stop<T> {
         if !inputs.is_same_topic {
             return self.end(offset, false);
         }
-        *self = Self::Fence {
+        *self = Self::Barrier {
             offset: Some(offset),
         };
-        Task::Fence
+        Task::Barrier
     }
 
-    fn end(&mut self, end: i64, fenced: bool) -> Task {
+    fn end(&mut self, end: i64, no_late_appends: bool) -> Task {
         *self = Self::End { end };
-        Task::Report { end, fenced }
+        Task::Report {
+            end,
+            no_late_appends,
+        }
     }
 
     /// True if the partition fetches and appends.
@@ -290,7 +292,10 @@ impl<T: TimePoint> Stop<T> {
     pub fn is_last(&self) -> bool {
         matches!(
             self,
-            Self::Fence { .. } | Self::Unfenced { .. } | Self::Replicate { .. } | Self::End { .. }
+            Self::Barrier { .. }
+                | Self::BarrierRejected { .. }
+                | Self::Replicate { .. }
+                | Self::End { .. }
         )
     }
 
@@ -328,9 +333,9 @@ impl<T: TimePoint> Stop<T> {
     }
 
     /// Called when the end of the destination's log was read again. The barrier may not have been
-    /// appended, so the `Fence` step starts over.
+    /// appended, so the `Barrier` step starts over.
     pub fn resumed(&mut self) {
-        if let Self::Fence { offset } = self {
+        if let Self::Barrier { offset } = self {
             *offset = None;
         }
     }
@@ -338,7 +343,7 @@ impl<T: TimePoint> Stop<T> {
     /// Called when the destination has acknowledged all offsets below `end`. If they include the
     /// barrier, the stop goes on to wait for its replication.
     pub fn acknowledged(&mut self, end: i64) {
-        if let Self::Fence {
+        if let Self::Barrier {
             offset: Some(offset),
         } = self
             && *offset < end
@@ -351,7 +356,7 @@ impl<T: TimePoint> Stop<T> {
     /// is where the barrier would have gone, none was needed, and the machine has only checked the
     /// log. The stop then goes on as well.
     pub fn checked(&mut self, end: i64) {
-        if *self == (Self::Fence { offset: Some(end) }) {
+        if *self == (Self::Barrier { offset: Some(end) }) {
             *self = Self::Replicate { end };
         }
     }
@@ -471,18 +476,24 @@ mod tests {
         inputs.cursor = Some(25);
         inputs.high_watermark = Some(25);
         assert_eq!(stop.next(&inputs), Task::StandStill);
-        assert_eq!(stop.next(&inputs), Task::Fence);
+        assert_eq!(stop.next(&inputs), Task::Barrier);
         assert_eq!(stop.next(&inputs), Task::Wait, "written once");
         // The acknowledgement of the last records can come late, and must not count as that of the
         // barrier.
         stop.acknowledged(25);
-        assert_eq!(stop, Stop::Fence { offset: Some(25) });
+        assert_eq!(stop, Stop::Barrier { offset: Some(25) });
         stop.acknowledged(26);
         assert_eq!(stop.next(&inputs), Task::Wait, "not replicated");
         inputs.high_watermark = Some(26);
         let end = 26;
-        let fenced = true;
-        assert_eq!(stop.next(&inputs), Task::Report { end, fenced });
+        let no_late_appends = true;
+        assert_eq!(
+            stop.next(&inputs),
+            Task::Report {
+                end,
+                no_late_appends
+            }
+        );
         assert_eq!(stop.next(&inputs), Task::Write { end });
     }
 
@@ -495,8 +506,11 @@ mod tests {
             ask_at,
         };
         let now = quiet().now;
-        let unfenced = |until| Stop::Unfenced { end: 10, until };
-        let report = |fenced| Task::Report { end: 10, fenced };
+        let rejected = |until| Stop::BarrierRejected { end: 10, until };
+        let report = |no_late_appends| Task::Report {
+            end: 10,
+            no_late_appends,
+        };
         let table: [(Stop<Duration>, Change, Task); 23] = [
             // The source's end offsets are read only after the end of the destination's log is
             // known.
@@ -531,26 +545,26 @@ mod tests {
             (
                 ask_undecided(Some(now)),
                 |s| (s.copied, s.high_watermark) = (15, Some(15)),
-                Task::Fence,
+                Task::Barrier,
             ),
-            (Stop::Drain, |_| {}, Task::Fence),
+            (Stop::Drain, |_| {}, Task::Barrier),
             (Stop::Drain, |s| s.is_silent = false, Task::Wait),
             (Stop::Drain, |s| s.may_decide = false, Task::Wait),
-            (Stop::Drain, |s| s.cursor = None, Task::LookAnew),
+            (Stop::Drain, |s| s.cursor = None, Task::Resume),
             (Stop::Drain, |s| s.is_same_topic = false, report(false)),
             (
-                Stop::Fence { offset: None },
+                Stop::Barrier { offset: None },
                 |s| s.cursor = None,
                 Task::Wait,
             ),
             (
-                Stop::Fence { offset: None },
+                Stop::Barrier { offset: None },
                 |s| s.may_decide = false,
                 Task::Wait,
             ),
-            (Stop::Fence { offset: None }, |_| {}, Task::Fence),
-            (unfenced(now), |_| {}, report(false)),
-            (unfenced(now * 2), |_| {}, Task::Wait),
+            (Stop::Barrier { offset: None }, |_| {}, Task::Barrier),
+            (rejected(now), |_| {}, report(false)),
+            (rejected(now * 2), |_| {}, Task::Wait),
             (Stop::Replicate { end: 10 }, |_| {}, report(true)),
             // A write of STOPPED is in flight.
             (Stop::End { end: 10 }, |s| s.may_write = false, Task::Wait),
@@ -583,20 +597,26 @@ mod tests {
     #[test]
     fn stopping_without_a_control_record_ends_at_the_verified_log_end_offset() {
         let mut stop = Stop::Drain;
-        assert_eq!(stop.next(&quiet()), Task::Fence);
+        assert_eq!(stop.next(&quiet()), Task::Barrier);
         stop.checked(9);
         assert_eq!(stop.next(&quiet()), Task::Wait);
         stop.checked(10);
         let end = 10;
-        let fenced = true;
-        assert_eq!(stop.next(&quiet()), Task::Report { end, fenced });
+        let no_late_appends = true;
+        assert_eq!(
+            stop.next(&quiet()),
+            Task::Report {
+                end,
+                no_late_appends
+            }
+        );
     }
 
     #[test]
     fn the_epoch_bumping_control_record_is_resent_after_the_log_end_offset_is_reread() {
-        let mut stop = Stop::Fence { offset: Some(10) };
+        let mut stop = Stop::Barrier { offset: Some(10) };
         assert_eq!(stop.next(&quiet()), Task::Wait);
         stop.resumed();
-        assert_eq!(stop.next(&quiet()), Task::Fence);
+        assert_eq!(stop.next(&quiet()), Task::Barrier);
     }
 }

@@ -43,14 +43,14 @@ pub struct BothLogEnds {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommonRecords {
     /// Both logs have the same records below this offset; 0 if unknown.
-    pub below: i64,
+    pub shared_end: i64,
     /// The newest turn ran in the opposite direction, from this mirror's destination to its source.
     pub from_destination: bool,
     /// The newest turn between both topics. See [`history`](crate::failback::history).
-    pub fact: Option<AuthoredTurn>,
+    pub newest_turn: Option<AuthoredTurn>,
     /// The mirror has compared the destination's log up to this offset, and is its only writer from
     /// there on.
-    pub adopted_below: Option<i64>,
+    pub adopted_end: Option<i64>,
 }
 
 impl CommonRecords {
@@ -71,7 +71,7 @@ impl CommonRecords {
     /// Returns the offset at which a comparison of the offsets from `from` to `end` really has to
     /// begin. Records known to be common are skipped, except for the last `COMPARED_OFFSETS`.
     pub fn compared_from(self, from: i64, end: i64) -> i64 {
-        from.max(self.below.min(end).saturating_sub(COMPARED_OFFSETS))
+        from.max(self.shared_end.min(end).saturating_sub(COMPARED_OFFSETS))
     }
 }
 
@@ -318,7 +318,7 @@ impl Ownership {
 
     /// Sets the offset, from the state topic, at which this mirror began to write. Batches below it
     /// count as adopted, regardless of their producer.
-    pub fn adopted_below(self, offset: Option<i64>) -> Self {
+    pub fn adopted_end(self, offset: Option<i64>) -> Self {
         Self {
             own_from: offset,
             ..self
@@ -440,20 +440,20 @@ mod tests {
 
     #[test]
     fn records_copied_before_are_not_compared_again() {
-        let shared = |below, from_destination| CommonRecords {
-            below,
+        let shared = |shared_end, from_destination| CommonRecords {
+            shared_end,
             from_destination,
             ..CommonRecords::default()
         };
         // (common records below, first offset, end, first compared offset)
-        for (below, from, end, wanted) in [
+        for (shared_end, from, end, wanted) in [
             (0, 0, 5_000, 0),
             (4_000, 0, 5_000, 3_000),
             (4_000, 0, 2_000, 1_000),
             (4_000, 3_500, 5_000, 3_500),
             (500, 0, 5_000, 0),
         ] {
-            assert_eq!(shared(below, true).compared_from(from, end), wanted);
+            assert_eq!(shared(shared_end, true).compared_from(from, end), wanted);
         }
         // The destination begins at 20, the source at 0.
         let removed = ends((0, 100), (20, 40));
@@ -503,7 +503,7 @@ mod tests {
     fn client_records_between_two_periods_of_mirroring_are_accepted() {
         // Offset 0 is from our first turn, offset 1 from a client after mirroring was stopped, and
         // our second turn begins at offset 2.
-        let mut ownership = Ownership::new(vec![OURS]).adopted_below(Some(2));
+        let mut ownership = Ownership::new(vec![OURS]).adopted_end(Some(2));
         for (offset, producer_id) in [(0, OURS), (1, THEIRS), (2, OURS)] {
             assert_eq!(ownership.see(offset, producer_id), Ok(()));
         }

@@ -27,9 +27,9 @@ impl CompactionNotes {
     pub fn compacted_below(&self, partition: i32, common: CommonRecords) -> i64 {
         // A mirror that was stopped or deleted never closes its note. So another mirror's open note
         // counts only for the offsets from earlier turns, not for all offsets.
-        let end_of_earlier_turns = match (common.running(), common.fact) {
+        let end_of_earlier_turns = match (common.running(), common.newest_turn) {
             (Some(running), _) => running.written_from,
-            (None, Some(stopped)) => stopped.history.log_end.unwrap_or(common.below),
+            (None, Some(stopped)) => stopped.history.log_end.unwrap_or(common.shared_end),
             (None, None) => 0,
         };
 

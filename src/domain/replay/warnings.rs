@@ -79,25 +79,25 @@ impl DivergencePoint {
 
     /// Returns the warnings that apply to this partition. `tombstones_kept` is the
     /// `delete.retention.ms` of the active topic.
-    pub fn doubts(&self, tombstones_kept: Duration, now_ms: i64) -> Vec<ReplayWarning> {
-        let mut doubts = Vec::new();
+    pub fn warnings(&self, tombstones_kept: Duration, now_ms: i64) -> Vec<ReplayWarning> {
+        let mut warnings = Vec::new();
         let is_before_rescued = |offset| offset < self.first_rescued_offset;
         if self.failover().is_none() && self.first_later_offset.is_some_and(is_before_rescued) {
-            doubts.push(ReplayWarning::FailoverOffsetUnknown);
+            warnings.push(ReplayWarning::FailoverOffsetUnknown);
         }
 
         let has_newer_offsets = self.active_end > self.offset();
         if !has_newer_offsets {
-            return doubts;
+            return warnings;
         }
 
         if self.active_start > self.offset() {
-            doubts.push(ReplayWarning::RecordsRemoved);
+            warnings.push(ReplayWarning::RecordsRemoved);
         }
         if self.age(now_ms).is_none_or(|age| age >= tombstones_kept) {
-            doubts.push(ReplayWarning::TombstonesMayBeGone);
+            warnings.push(ReplayWarning::TombstonesMayBeGone);
         }
-        doubts
+        warnings
     }
 
     /// Returns the maximum age of a tombstone written since the failover, or `None` if it is
@@ -190,10 +190,10 @@ mod tests {
                 &[],
             ),
         ];
-        for (change, doubts) in cases {
+        for (change, warnings) in cases {
             let mut fork = RECENT;
             change(&mut fork);
-            assert_eq!(fork.doubts(KEPT, NOW_MS), doubts, "{fork:?}");
+            assert_eq!(fork.warnings(KEPT, NOW_MS), warnings, "{fork:?}");
         }
     }
 }

@@ -184,7 +184,7 @@ impl Draft<'_> {
 fn newest_turns<'h>(histories: impl Iterator<Item = &'h (i32, History)>) -> Vec<(i32, History)> {
     let mut sorted: Vec<_> = histories.copied().collect();
     sorted.sort_by_key(|(index, history)| {
-        (*index, history.source_topic_id.0, Reverse(history.round))
+        (*index, history.source_topic_id.0, Reverse(history.number))
     });
     sorted.dedup_by_key(|(index, history)| (*index, history.source_topic_id));
     sorted

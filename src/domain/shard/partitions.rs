@@ -34,11 +34,11 @@ pub struct PartitionWrite {
     pub last_mirror: Option<LastMirrorEpochsValue>,
     /// Records below this offset were in the destination before the mirror started, so they do not
     /// have truemirror's producer id.
-    pub adopted_below: Option<i64>,
+    pub adopted_end: Option<i64>,
     /// The generation of truemirror's producer id, which changes when an id has no epochs left.
     pub producer_generation: Option<i32>,
     /// All known data loss of the mirrored partition.
-    pub doubts: Option<DataLoss>,
+    pub data_loss: Option<DataLoss>,
     /// The offsets of the current turn, from which a failback works out which records both logs
     /// share.
     pub history: Option<History>,
@@ -51,22 +51,22 @@ impl PartitionWrite {
     /// stage of the earlier write, because a new state does not cancel them. If this write has only
     /// data loss or a fill stage, keeps all of the earlier write.
     pub fn in_place_of(self, earlier: Self) -> Self {
-        let doubts = self.doubts.or(earlier.doubts);
+        let data_loss = self.data_loss.or(earlier.data_loss);
         let fill_stage = self.fill_stage.or(earlier.fill_stage);
 
-        // A fill stage is written together with `history`, and with `adopted_below`, the first
+        // A fill stage is written together with `history`, and with `adopted_end`, the first
         // offset that can hold fillers. So these come from the write that has the stage.
-        let (history, adopted_below) = match (self.fill_stage, earlier.fill_stage) {
-            (Some(_), _) => (self.history, self.adopted_below),
-            (None, Some(_)) => (None, earlier.adopted_below),
+        let (history, adopted_end) = match (self.fill_stage, earlier.fill_stage) {
+            (Some(_), _) => (self.history, self.adopted_end),
+            (None, Some(_)) => (None, earlier.adopted_end),
             (None, None) => (None, None),
         };
 
         let only_additions = Self {
-            doubts: self.doubts,
+            data_loss: self.data_loss,
             fill_stage: self.fill_stage,
             history,
-            adopted_below: self.fill_stage.and(self.adopted_below),
+            adopted_end: self.fill_stage.and(self.adopted_end),
             ..Self::default()
         };
         let rest = if self == only_additions {
@@ -76,10 +76,10 @@ impl PartitionWrite {
         };
 
         Self {
-            doubts,
+            data_loss,
             fill_stage,
             history: rest.history.or(history),
-            adopted_below: rest.adopted_below.or(adopted_below),
+            adopted_end: rest.adopted_end.or(adopted_end),
             ..rest
         }
     }
@@ -92,7 +92,7 @@ impl PartitionValue {
     /// FAILED adds 1 (a partition that waits for an operator keeps waiting); PAUSED, STOPPED and a
     /// new start reset the number.
     ///
-    /// `adopted_below` is cleared when mirroring starts again after STOPPED, because clients could
+    /// `adopted_end` is cleared when mirroring starts again after STOPPED, because clients could
     /// write to the topic, and after a divergence, because the topic may have been recreated. No
     /// change of state resets the fill stage. While the log cleaner still has fillers to remove,
     /// the partition can be neither MIRRORING nor STOPPED.
@@ -126,12 +126,12 @@ impl PartitionValue {
             None => (self.error_message.clone(), self.divergence),
         };
 
-        let begins_anew = state == PartitionState::LogTruncation
+        let starts_from_scratch = state == PartitionState::LogTruncation
             && (self.state == PartitionState::Stopped || self.divergence.is_some());
-        let (adopted_below, doubts) = if begins_anew {
+        let (adopted_end, data_loss) = if starts_from_scratch {
             (-1, DataLoss::default())
         } else {
-            (self.adopted_below, self.doubts)
+            (self.adopted_end, self.data_loss)
         };
 
         Ok(Self {
@@ -146,11 +146,11 @@ impl PartitionValue {
                 .unwrap_or_else(|| self.attempts_after(write.state)),
             error_message,
             divergence,
-            adopted_below: write.adopted_below.unwrap_or(adopted_below),
+            adopted_end: write.adopted_end.unwrap_or(adopted_end),
             producer_generation: write
                 .producer_generation
                 .unwrap_or(self.producer_generation),
-            doubts: write.doubts.unwrap_or(doubts),
+            data_loss: write.data_loss.unwrap_or(data_loss),
             fill_stage,
             state_epoch: self.state_epoch,
         })
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn a_partition_waiting_for_the_log_cleaner_cannot_become_mirroring_or_stopped() {
-        use FillStage::{Cleaning, Closing, Filling, Prefix};
+        use FillStage::{Cleaning, Closing, Filling, Gap};
         use PartitionState::{Failed, LogTruncation, Mirroring, Stopped, Stopping};
         let none = FillStage::None;
         // The state and the stage before, those of the write, and the stage after it unless it is
@@ -259,7 +259,7 @@ mod tests {
             ),
             (LogTruncation, Closing, Some(Failed), None, Some(Closing)),
             (Failed, Closing, Some(LogTruncation), None, Some(Closing)),
-            (Mirroring, none, None, Some(Prefix), Some(Prefix)),
+            (Mirroring, none, None, Some(Gap), Some(Gap)),
         ] {
             let before = PartitionValue {
                 state,
@@ -276,7 +276,7 @@ mod tests {
     fn merging_two_writes_keeps_both_the_partition_state_and_the_stage_of_filling_holes() {
         let history = |id| Some(History::unknown((TopicId([id; 16]), TopicId([9; 16]))));
         let stage = PartitionWrite {
-            adopted_below: Some(5),
+            adopted_end: Some(5),
             history: history(1),
             ..write(None, Some(FillStage::Filling))
         };
@@ -285,7 +285,7 @@ mod tests {
             ..write(Some(PartitionState::Stopping), None)
         };
         let both = PartitionWrite {
-            adopted_below: Some(5),
+            adopted_end: Some(5),
             fill_stage: Some(FillStage::Filling),
             ..state.clone()
         };

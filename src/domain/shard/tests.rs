@@ -43,8 +43,8 @@ fn commit(shard: &mut Shard, log: &mut Vec<StateRecord>, records: Vec<StateRecor
 #[test]
 fn a_later_partition_state_write_replaces_an_unsent_one_but_keeps_its_data_loss_report() {
     let gap = |from| DataLoss::default().with_gap(from, 100);
-    let doubting = |write: PartitionWrite, from| PartitionWrite {
-        doubts: Some(gap(from)),
+    let with_loss = |write: PartitionWrite, from| PartitionWrite {
+        data_loss: Some(gap(from)),
         ..write
     };
     let nothing = PartitionWrite::default;
@@ -53,13 +53,13 @@ fn a_later_partition_state_write_replaces_an_unsent_one_but_keeps_its_data_loss_
     for (later, earlier, wanted) in [
         (nothing(), paused(), paused()),
         (failed(), paused(), failed()),
-        (failed(), doubting(paused(), 1), doubting(failed(), 1)),
+        (failed(), with_loss(paused(), 1), with_loss(failed(), 1)),
         (
-            doubting(failed(), 2),
-            doubting(paused(), 1),
-            doubting(failed(), 2),
+            with_loss(failed(), 2),
+            with_loss(paused(), 1),
+            with_loss(failed(), 2),
         ),
-        (doubting(nothing(), 2), paused(), doubting(paused(), 2)),
+        (with_loss(nothing(), 2), paused(), with_loss(paused(), 2)),
     ] {
         assert_eq!(later.in_place_of(earlier), wanted);
     }
@@ -220,7 +220,7 @@ fn a_divergence_is_stored_with_its_error_and_cleared_when_mirroring_starts_over(
     });
     let adopted = PartitionValue {
         state: Mirroring,
-        adopted_below: 5,
+        adopted_end: 5,
         ..PartitionValue::default()
     };
     let diverged = PartitionWrite {
@@ -229,7 +229,7 @@ fn a_divergence_is_stored_with_its_error_and_cleared_when_mirroring_starts_over(
         ..to(Failed)
     };
     let failed = adopted.after(&diverged).unwrap();
-    assert_eq!((failed.divergence, failed.adopted_below), (divergence, 5));
+    assert_eq!((failed.divergence, failed.adopted_end), (divergence, 5));
     assert_eq!(failed.after(&to(Failed)).unwrap().divergence, divergence);
     let reworded = PartitionWrite {
         divergence: None,
@@ -237,14 +237,14 @@ fn a_divergence_is_stored_with_its_error_and_cleared_when_mirroring_starts_over(
     };
     assert_eq!(failed.after(&reworded).unwrap().divergence, None);
     let anew = failed.after(&to(LogTruncation)).unwrap();
-    assert_eq!((anew.divergence, anew.adopted_below), (None, -1));
+    assert_eq!((anew.divergence, anew.adopted_end), (None, -1));
     for (from, kept) in [(Failed, 5), (Stopped, -1)] {
         let value = PartitionValue {
             state: from,
             ..adopted.clone()
         };
         let anew = value.after(&to(LogTruncation)).unwrap();
-        assert_eq!(anew.adopted_below, kept, "{from}");
+        assert_eq!(anew.adopted_end, kept, "{from}");
     }
 }
 

@@ -16,7 +16,7 @@ pub enum SwitchStep {
     /// Waits until the last records are mirrored.
     Records,
     /// Syncs the final consumer offsets.
-    Commits,
+    Offsets,
     /// Compares the ends of both logs.
     Compare,
     /// The switch can no longer be aborted, and stops the mirroring of its topics. That can take
@@ -40,7 +40,7 @@ impl SwitchStep {
         Self::Check,
         Self::Quiet,
         Self::Records,
-        Self::Commits,
+        Self::Offsets,
         Self::Compare,
         Self::Stop,
         Self::Writable,
@@ -74,7 +74,7 @@ impl SwitchStep {
             Self::Quiet if fence => "apply the write fence",
             Self::Quiet => "wait for writes to stop",
             Self::Records => "mirror remaining records",
-            Self::Commits => "sync consumer offsets",
+            Self::Offsets => "sync consumer offsets",
             Self::Compare => "compare end offsets",
             Self::Stop => "stop mirroring",
             Self::Writable => "make the topics writable",

@@ -12,7 +12,7 @@ pub struct History {
     pub destination_topic_id: TopicId,
     /// The number of this turn among all turns between these two topics, in both directions. Turns
     /// are counted because the clocks of two clusters cannot be trusted to order them.
-    pub round: i32,
+    pub number: i32,
     /// The first offset that the mirror wrote in this turn.
     pub written_from: i64,
     /// Both logs had the same records below this offset when this value was stored.
@@ -32,7 +32,7 @@ impl History {
         Self {
             source_topic_id,
             destination_topic_id,
-            round: 1,
+            number: 1,
             written_from: 0,
             copied_end: 0,
             source_epoch: LeaderEpoch::NONE,

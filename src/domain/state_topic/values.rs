@@ -192,14 +192,14 @@ pub struct PartitionValue {
     pub state_epoch: i32,
     /// The destination's records below this offset were there before the mirror started, so they do
     /// not have truemirror's producer id. -1 if not recorded.
-    pub adopted_below: i64,
+    pub adopted_end: i64,
     /// The generation of truemirror's producer id. It changes when a producer id has no epochs
     /// left.
     pub producer_generation: i32,
     /// For FAILED: the destination topic differs from its source, or is being recreated.
     pub divergence: Option<Divergence>,
     /// Certain and possible data loss of the copy, until an operator acknowledges it.
-    pub doubts: DataLoss,
+    pub data_loss: DataLoss,
     /// Whether the log may hold fillers that consumers can see. truemirror writes those at empty
     /// offsets, and has them removed afterwards.
     pub fill_stage: FillStage,
@@ -287,7 +287,7 @@ impl PartitionValue {
     /// LOG_TRUNCATION, the state before MIRRORING.
     pub fn shown_state(&self) -> PartitionState {
         match (self.state, self.fill_stage) {
-            (PartitionState::Mirroring | PartitionState::EpochFencing, FillStage::Prefix) => {
+            (PartitionState::Mirroring | PartitionState::EpochFencing, FillStage::Gap) => {
                 PartitionState::LogTruncation
             }
             (state, _) => state,
@@ -308,10 +308,10 @@ impl Default for PartitionValue {
             retry_attempt: 0,
             error_message: None,
             state_epoch: 0,
-            adopted_below: -1,
+            adopted_end: -1,
             producer_generation: 0,
             divergence: None,
-            doubts: DataLoss::default(),
+            data_loss: DataLoss::default(),
             fill_stage: FillStage::None,
         }
     }

@@ -72,7 +72,7 @@ pub fn compaction_lag_ms(in_force: &Values) -> i64 {
 /// The config values that a stage needs.
 pub fn stage_configs(stage: FillStage) -> &'static [(&'static str, &'static str)] {
     match stage {
-        FillStage::None | FillStage::Prefix => &[],
+        FillStage::None | FillStage::Gap => &[],
         // A compacted topic rejects records without a key, such as fillers. Time-based rolling is
         // turned off, because a segment that began near the end of the fill could be too young to
         // roll in `Closing`.
@@ -296,11 +296,11 @@ mod tests {
     #[test]
     fn while_filling_offset_holes_a_topic_gets_the_configs_of_its_least_advanced_partition() {
         use DesiredState::{Mirroring, Paused, Stopped};
-        use FillStage::{Cleaning, Closing, Filling, Prefix};
+        use FillStage::{Cleaning, Closing, Filling, Gap};
         use PartitionState::{Failed, LogTruncation as Works, Stopping};
         for (desired, partitions, stage) in [
             (Mirroring, vec![], FillStage::None),
-            (Mirroring, vec![(Works, Prefix)], FillStage::None),
+            (Mirroring, vec![(Works, Gap)], FillStage::None),
             (Mirroring, vec![(Works, Closing), (Works, Filling)], Filling),
             (
                 Mirroring,

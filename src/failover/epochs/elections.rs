@@ -79,7 +79,7 @@ impl Elections<'_> {
             let outcome = timeout(BATCH_TIMEOUT, self.run_batch(batch)).await;
             match outcome.unwrap_or_else(|_| Err(not_responding())) {
                 Ok(()) => {}
-                Err(TakeoverError::Passing(error)) => {
+                Err(TakeoverError::Retriable(error)) => {
                     self.last_error = Some(error);
                     sleep(RETRY_PAUSE).await;
                     // The election may have taken place.
@@ -133,7 +133,7 @@ impl Elections<'_> {
         }
 
         let connection = connect_to_controller(self.context).await;
-        let calls = replica_calls(self.context, connection.map_err(TakeoverError::Passing)?);
+        let calls = replica_calls(self.context, connection.map_err(TakeoverError::Retriable)?);
         for request in election_requests(&batch) {
             calls.elect(ElectionType::Preferred, &request).await?;
         }
@@ -161,7 +161,7 @@ impl Elections<'_> {
         orders: &[(TopicPartition, Option<Vec<BrokerId>>)],
     ) -> Result<BTreeMap<TopicPartition, String>, TakeoverError> {
         let connection = connect_to_controller(self.context).await;
-        let calls = replica_calls(self.context, connection.map_err(TakeoverError::Passing)?);
+        let calls = replica_calls(self.context, connection.map_err(TakeoverError::Retriable)?);
 
         let mut refusals = BTreeMap::new();
         for chunk in orders.chunks(ENTRIES_PER_REQUEST) {
@@ -220,7 +220,7 @@ impl Elections<'_> {
 
         let outcome = timeout(BATCH_TIMEOUT, self.set_orders(&orders)).await;
         let outcome = outcome.unwrap_or_else(|_| Err(not_responding()));
-        let is_unknown = matches!(outcome, Err(TakeoverError::Passing(_)));
+        let is_unknown = matches!(outcome, Err(TakeoverError::Retriable(_)));
         let mut failures = outcome.unwrap_or_else(|error| {
             orders
                 .into_iter()
@@ -291,7 +291,7 @@ fn election_requests(batch: &ElectionBatch) -> Vec<Vec<TopicPartition>> {
 }
 
 fn not_responding() -> TakeoverError {
-    TakeoverError::Passing("the destination is not responding".to_owned())
+    TakeoverError::Retriable("the destination is not responding".to_owned())
 }
 
 #[cfg(test)]

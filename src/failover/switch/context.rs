@@ -179,9 +179,9 @@ impl Switcher {
             Ok(Ok(warnings)) => return warnings,
             Ok(Err(
                 RoundError::Unreached(cause)
-                | RoundError::Passing(cause)
+                | RoundError::Retriable(cause)
                 | RoundError::Failed(cause)
-                | RoundError::Said(cause),
+                | RoundError::AlreadyLogged(cause),
             )) => cause,
             Err(_) => "a cluster is not responding".to_owned(),
         };
@@ -199,8 +199,8 @@ pub(super) fn event_from_sync_error(error: RoundError) -> Event {
         RoundError::Unreached(what) => {
             Event::Waiting(format!("a broker did not respond to a request for {what}"))
         }
-        RoundError::Passing(reason) => Event::Waiting(reason),
-        RoundError::Failed(reason) | RoundError::Said(reason) => {
+        RoundError::Retriable(reason) => Event::Waiting(reason),
+        RoundError::Failed(reason) | RoundError::AlreadyLogged(reason) => {
             Event::Blocker(format!("consumer offsets cannot be synced: {reason}"))
         }
     }

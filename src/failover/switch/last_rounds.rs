@@ -17,8 +17,8 @@ pub(super) fn check_failures(
 ) -> Result<(), Event> {
     for (job, error) in failures {
         let (reason, is_retriable) = match error {
-            RoundError::Passing(reason) | RoundError::Unreached(reason) => (reason, true),
-            RoundError::Failed(reason) | RoundError::Said(reason) => (reason, false),
+            RoundError::Retriable(reason) | RoundError::Unreached(reason) => (reason, true),
+            RoundError::Failed(reason) | RoundError::AlreadyLogged(reason) => (reason, false),
         };
         let (subject, _) = job.words();
         let message = format!("the latest changes to {subject} were not synced: {reason}");
@@ -40,11 +40,15 @@ mod tests {
         let why = || "why".to_owned();
         let cases = [
             (JobName::Acls, RoundError::Failed(why()), "warns"),
-            (JobName::Acls, RoundError::Said(why()), "warns"),
-            (JobName::Acls, RoundError::Passing(why()), "waits"),
+            (JobName::Acls, RoundError::AlreadyLogged(why()), "warns"),
+            (JobName::Acls, RoundError::Retriable(why()), "waits"),
             (JobName::Quotas, RoundError::Unreached(why()), "waits"),
             (JobName::Quotas, RoundError::Failed(why()), "warns"),
-            (JobName::GroupConfigs, RoundError::Said(why()), "warns"),
+            (
+                JobName::GroupConfigs,
+                RoundError::AlreadyLogged(why()),
+                "warns",
+            ),
         ];
         for (job, error, expected) in cases {
             let mut warnings = Vec::new();

@@ -47,7 +47,7 @@ impl Switcher {
             .into_iter()
             .filter(|(key, _)| topics.binary_search(&key.partition.topic).is_ok())
             .filter_map(|(key, value)| {
-                Some(format!("{}: {}", key.partition, value.doubts.words()?))
+                Some(format!("{}: {}", key.partition, value.data_loss.words()?))
             });
 
         let first = losses.next()?;

@@ -111,10 +111,10 @@ impl From<AclError> for WriteFenceError {
     fn from(error: AclError) -> Self {
         match error {
             AclError::NoAuthorizer(_) => Self::NoAuthorizer,
-            AclError::Round(RoundError::Unreached(message) | RoundError::Passing(message)) => {
+            AclError::Round(RoundError::Unreached(message) | RoundError::Retriable(message)) => {
                 Self::Request(message)
             }
-            AclError::Round(RoundError::Failed(message) | RoundError::Said(message)) => {
+            AclError::Round(RoundError::Failed(message) | RoundError::AlreadyLogged(message)) => {
                 Self::Rejected(message)
             }
         }
@@ -142,7 +142,7 @@ mod tests {
             (AclError::NoAuthorizer(Side::Source), true),
             (AclError::Round(RoundError::Failed("denied".into())), true),
             (AclError::Round(RoundError::Unreached("ACLs".into())), false),
-            (AclError::Round(RoundError::Passing("busy".into())), false),
+            (AclError::Round(RoundError::Retriable("busy".into())), false),
         ] {
             let error = WriteFenceError::from(error);
             assert_eq!(error.lasting_cause().is_some(), is_lasting, "{error}");

@@ -81,9 +81,8 @@ pub struct Membership {
     /// All members, this one included, in the order of their ids.
     pub members: Vec<Identity>,
     /// How often this member may have missed a generation. Another member may have owned its
-    /// partitions meanwhile. Despite its released name, this count has nothing to do with gaps in a
-    /// log.
-    pub gaps: u64,
+    /// partitions meanwhile.
+    pub missed_generations: u64,
 }
 
 /// The state that the member and its handles share.
@@ -376,7 +375,7 @@ impl OwnedPartitions {
         let mut next = Membership::clone(&self.published.borrow());
         change(&mut next);
         next.round = self.round;
-        next.gaps = self.missed_generations;
+        next.missed_generations = self.missed_generations;
 
         let (state, mirror): (Vec<_>, Vec<_>) = self
             .held
@@ -446,11 +445,14 @@ mod tests {
         holdings.assign(tps(&[1, 2]), Continuity::Unbroken);
         holdings.assign(tps(&[2]), Continuity::Unbroken);
         holdings.publish(|_| {});
-        assert_eq!(handle.membership().borrow().gaps, 0);
+        assert_eq!(handle.membership().borrow().missed_generations, 0);
         holdings.assign(tps(&[3]), Continuity::Broken);
         holdings.publish(|_| {});
         let now = Arc::clone(&handle.membership().borrow());
-        assert_eq!(now.gaps, 1, "what is ours still is to be looked at anew");
+        assert_eq!(
+            now.missed_generations, 1,
+            "what is ours still is to be looked at anew"
+        );
         assert_eq!((&now.mirror, now.revoking.len()), (&tps(&[3]), 0));
         assert_eq!(holdings.owned_partitions(), tps(&[3]));
     }

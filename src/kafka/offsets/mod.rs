@@ -201,8 +201,7 @@ pub async fn delete_records(
 }
 
 /// Raises the log start of each partition to the given offset, without a safety check of which
-/// records that removes. Returns the new log starts. It is public only because it is part of an
-/// already released API.
+/// records that removes. Returns the new log starts.
 ///
 /// # Errors
 /// If the request as a whole has no response.

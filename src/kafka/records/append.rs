@@ -108,7 +108,7 @@ pub enum Appended {
     },
     /// The outcome is unknown, or another process has appended. The caller must read the log again,
     /// beginning with [`LogAppender::settle`].
-    Doubt,
+    Uncertain,
     /// The broker rejected the batch, or another process is writing to the log. The caller must
     /// reread the log in this case too.
     Failed(AppendFailure),
@@ -125,7 +125,7 @@ pub enum BrokerTime {
     /// can continue.
     Unknown,
     /// The control record may or may not be in the log. The caller must reread the log.
-    Doubt,
+    Uncertain,
 }
 
 /// Where the timestamps of a batch come from.
@@ -272,7 +272,7 @@ impl LogAppender {
             }
             Some(_) | None => {
                 self.next = self.machine.check_end();
-                return BrokerTime::Doubt;
+                return BrokerTime::Uncertain;
             }
         }
 
@@ -315,7 +315,7 @@ impl LogAppender {
 
     async fn send(&mut self, mut records: Vec<Record>, timestamps: Timestamps) -> Appended {
         let Some(cursor) = self.machine.cursor() else {
-            return Appended::Doubt;
+            return Appended::Uncertain;
         };
         for (offset, record) in (cursor..).zip(&mut records) {
             record.offset = offset;
@@ -344,7 +344,7 @@ impl LogAppender {
             Ok(permit) => permit,
             Err(effect) => {
                 self.next = effect;
-                return Appended::Doubt;
+                return Appended::Uncertain;
             }
         };
 
@@ -386,7 +386,7 @@ impl LogAppender {
                 self.next = self.machine.start();
                 Appended::Failed(failure)
             }
-            _ => Appended::Doubt,
+            _ => Appended::Uncertain,
         }
     }
 

@@ -34,7 +34,7 @@ pub(crate) fn failed(
         // The partition is being stopped, and the destination has not accepted the epoch barrier.
         // Late appends can therefore still arrive, so truemirror waits until none can.
         _ if partition.is_in_last_stop_steps() => {
-            let wait = cx.parts.unfenced_wait;
+            let wait = cx.parts.wait_without_barrier;
             warn!(
                 mirror = %cx.name,
                 topic = %name.topic,
@@ -70,7 +70,7 @@ pub(crate) fn failed(
             (
                 "fill",
                 Reason::new(Code::ControlRecordsDenied, format!("{reason}: {command}")),
-                Cause::Passing,
+                Cause::Retriable,
             )
         }
         AppendFailure::EpochsUsedUp(_) => {
@@ -87,7 +87,7 @@ pub(crate) fn failed(
                 format!("the destination refuses the batch at offset {offset}: {code}{message}"),
             )
             .with_remedy(remedy(code, &cx.parts.destination.tools(), &name.topic));
-            ("refused", reason, Cause::Passing)
+            ("refused", reason, Cause::Retriable)
         }
         AppendFailure::TooLarge { .. } => {
             // The source's `max.message.bytes` may have been raised, so ask the `sync` job to apply
@@ -97,7 +97,7 @@ pub(crate) fn failed(
             (
                 "refused",
                 Reason::new(Code::BatchTooLarge, reason),
-                Cause::Passing,
+                Cause::Retriable,
             )
         }
         AppendFailure::Differs { reason, offset } => {
@@ -112,7 +112,7 @@ pub(crate) fn failed(
         AppendFailure::FillDenied { .. } => (
             "fill",
             Reason::new(Code::ControlRecordsDenied, reason),
-            Cause::Passing,
+            Cause::Retriable,
         ),
     };
 

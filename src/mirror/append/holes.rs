@@ -83,7 +83,7 @@ pub(super) fn queue_lead_in(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let Some(lead_in) = partition.state().prefix() else {
+    let Some(lead_in) = partition.state().lead_in() else {
         return;
     };
     let Some(broker) = partition.destination().broker() else {

@@ -60,7 +60,7 @@ fn is_worth_joining(batch: &RawBatch) -> bool {
 
 /// The batches at the front of the queue that may be joined now.
 fn joinable(partition: &Partition) -> impl Iterator<Item = &RawBatch> {
-    let may_join = partition.state().prefix().is_none() && partition.machine().may_join();
+    let may_join = partition.state().lead_in().is_none() && partition.machine().may_join();
     let bounds = match partition.bulk().gate() {
         Gate::Bulk(bounds) => Some(bounds),
         Gate::Open | Gate::Shut | Gate::Closing { .. } => None,

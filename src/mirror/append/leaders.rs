@@ -51,7 +51,7 @@ pub(crate) fn resumed(partition: &mut Partition, cursor: i64, cx: &Context, effe
         ResumeCause::Transient(_) => "error_code",
         ResumeCause::Lost => "lost",
         ResumeCause::LeaderMoved => "leader_moved",
-        ResumeCause::FillDoubt => "fill",
+        ResumeCause::UncertainFill => "fill",
     };
     cx.count(&cx.parts.metrics.resumes, cause);
 

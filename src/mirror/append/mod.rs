@@ -129,7 +129,7 @@ impl Appenders {
     /// Adds a partition to its lane's list of partitions that may have something to send.
     pub(super) fn list(&mut self, partition: &mut Partition, cx: &Context) {
         if let Some(key) = partition.lane(cx)
-            && (!partition.queue().is_empty() || partition.state().prefix().is_some())
+            && (!partition.queue().is_empty() || partition.state().lead_in().is_some())
             && partition.machine().cursor().is_some()
             && partition.destination_mut().list()
         {

@@ -208,7 +208,7 @@ fn wants_acks_all(partition: &Partition, cx: &Context) -> bool {
 /// True if the partition may append now, and `broker` is still its leader.
 fn is_open_for(partition: &Partition, broker: BrokerId, cx: &Context) -> bool {
     cx.topics.is_held(&partition.name().topic)
-        && (partition.may_append() || partition.state().prefix().is_some())
+        && (partition.may_append() || partition.state().lead_in().is_some())
         && !cx.is_ending
         && partition.destination().broker() == Some(broker)
 }

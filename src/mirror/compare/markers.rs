@@ -56,7 +56,9 @@ impl MarkerLookups {
 /// False while mirroring is being stopped for a switch or failover, which never waits for their
 /// transactions.
 pub(super) fn follows_clients(request: &Request) -> bool {
-    request.common.fact.is_some() && request.common.adopted_below.is_none() && !request.is_stopping
+    request.common.newest_turn.is_some()
+        && request.common.adopted_end.is_none()
+        && !request.is_stopping
 }
 
 /// Returns why mirroring may not begin although both logs are equal, if there is a reason. `bounds`

@@ -134,7 +134,7 @@ fn reads_at(partition: &Partition, offset: i64) -> bool {
     partition.machine().is_positioned()
         && reading.offset == offset
         && reading.blocked().is_none()
-        && partition.state().prefix().is_none()
+        && partition.state().lead_in().is_none()
 }
 
 fn refused(
@@ -176,7 +176,7 @@ fn refused(
                 format!("the source refuses Fetch with {code}"),
             )
             .with_remedy(remedy);
-            partition.fail("refused", reason, Cause::Passing, cx, effects);
+            partition.fail("refused", reason, Cause::Retriable, cx, effects);
         }
         _ => {
             cx.parts.source.request_refresh();

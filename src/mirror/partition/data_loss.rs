@@ -36,7 +36,7 @@ impl Partition {
                 Code::SourceTopicRecreated,
                 "the topic was deleted and created again on the source; its copy is kept",
             );
-            self.fail("topic", reason, Cause::Passing, cx, effects);
+            self.fail("topic", reason, Cause::Retriable, cx, effects);
             return false;
         }
 

@@ -47,7 +47,7 @@ impl Partition {
     /// The next range to fill: the rest of the lead-in, the gap before the queue, or the holes up
     /// to the last stable offset as estimated from the last response. `None` if no hole is known.
     pub(crate) fn fill_range(&self) -> Option<FillRange> {
-        if let Some(lead_in) = self.state().prefix() {
+        if let Some(lead_in) = self.state().lead_in() {
             let reached = self.machine.acknowledged_end().max(lead_in.first_offset);
             return Some(FillRange::between(
                 Kind::LeadIn,

@@ -81,7 +81,7 @@ impl Partition {
     /// empty records of a gap must be deleted first.
     pub(crate) fn stopped_in_gap(&self) -> Option<i64> {
         match self.state().stop()? {
-            Stop::End { end } if self.fill_stage() == FillStage::Prefix => Some(*end),
+            Stop::End { end } if self.fill_stage() == FillStage::Gap => Some(*end),
             _ => None,
         }
     }

@@ -36,7 +36,7 @@ impl Partition {
         }
     }
 
-    /// The topic IDs in the order that the released API takes them: the source first.
+    /// The topic IDs, the source first.
     pub(super) fn ids(&self) -> (TopicId, TopicId) {
         (self.source_topic_id, self.destination_topic_id)
     }
@@ -188,7 +188,7 @@ impl Partition {
         self.ignored_source_start = None;
         // Placeholders for offsets before the source's log start offset are not worth keeping, and
         // must be deleted in any case.
-        if aligned.has_no_visible_record || self.recorded.value().fill_stage == FillStage::Prefix {
+        if aligned.has_no_visible_record || self.recorded.value().fill_stage == FillStage::Gap {
             return;
         }
 
@@ -209,7 +209,8 @@ impl Partition {
         // state topic. If that is unknown and the source may have been the standby, assume that its
         // log already started where it starts now.
         let turn = self.newest_turn(cx);
-        let has_turned = turn.fact.is_some() && turn.running().is_none_or(|turn| turn.round > 1);
+        let has_turned =
+            turn.newest_turn.is_some() && turn.running().is_none_or(|turn| turn.number > 1);
         let may_have_been_standby = (cx.parts.config.pair.is_some() && has_turned)
             || earlier_turns(cx).is_direction_chosen(&self.name.topic);
 
@@ -235,7 +236,7 @@ impl Partition {
         }
 
         let ids = self.ids();
-        let epoch_of = |turn: &OwnTurn| turn.round(ids).map(|turn| turn.source_epoch);
+        let epoch_of = |turn: &OwnTurn| turn.history(ids).map(|turn| turn.source_epoch);
         let earlier_epoch = epoch_of(&self.own_turn);
         self.own_turn.acknowledged(end, self.queue.cursor_epoch());
         epoch_of(&self.own_turn) != earlier_epoch
@@ -256,12 +257,12 @@ impl Partition {
         {
             self.own_turn.differs_at(divergence.offset);
         }
-        write.history = self.own_turn.round(ids);
+        write.history = self.own_turn.history(ids);
 
         let copies_in_bulk =
             write.fill_stage.is_some_and(FillStage::needs_cleaner) && self.state().copies();
         if write.state == Some(PartitionState::Mirroring) || copies_in_bulk {
-            write.adopted_below = write.history.map(|turn| turn.written_from);
+            write.adopted_end = write.history.map(|turn| turn.written_from);
         }
 
         if let Some(last) = write.last_mirror {

@@ -11,7 +11,7 @@
 use tokio::time::Instant;
 use tracing::{debug, error, info};
 use truemirror_domain::append::{AppendMachine, ResumeCause};
-use truemirror_domain::failback::recreate::begins_anew;
+use truemirror_domain::failback::recreate::starts_from_scratch;
 use truemirror_domain::partition::{
     Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, SourceEnds, write_state,
 };
@@ -87,7 +87,7 @@ impl Partition {
             && self.machine.in_flight() == 0
             && !self.machine.is_filling()
         {
-            self.fail(kind, reason.clone(), Cause::Passing, cx, effects);
+            self.fail(kind, reason.clone(), Cause::Retriable, cx, effects);
         }
     }
 
@@ -132,7 +132,7 @@ impl Partition {
         effects.schedule(self.key(), PartitionAction::Advance);
 
         self.metrics.offsets_filled.inc_by(counted.filled);
-        if let Some(lead_in) = self.state().prefix() {
+        if let Some(lead_in) = self.state().lead_in() {
             self.metrics.offsets_filled.inc_by(counted.records);
             // The lead-in is now filled. A trim can remove its fillers only once the high watermark
             // has passed them.
@@ -215,7 +215,7 @@ impl Partition {
 
         let topic = cx.parts.states.model().topic(&cx.name, &self.name.topic);
         let recorded_topic_id = topic.unwrap_or_default().destination_topic_id;
-        begins_anew(recorded, self.destination_topic_id, recorded_topic_id)
+        starts_from_scratch(recorded, self.destination_topic_id, recorded_topic_id)
     }
 
     /// Executes one effect. Dropping the queue or the append machine loses no record: nothing in
@@ -326,7 +326,7 @@ impl Partition {
             offset = log.end,
             "{cause}, so the stop writes a control record"
         );
-        self.drive(effects, AppendMachine::fence);
+        self.drive(effects, AppendMachine::write_barrier);
     }
 
     /// Queues a write of the partition's state, together with its history.
@@ -344,7 +344,7 @@ impl Partition {
     /// write is in flight.
     pub(crate) fn record_turn(&mut self, cx: &Context, effects: &mut Effects) {
         let recorded = cx.parts.states.model().history(&self.state_key(cx));
-        let turns = recorded.zip(self.own_turn.round(self.ids()));
+        let turns = recorded.zip(self.own_turn.history(self.ids()));
         let has_changed = turns.is_some_and(|(recorded, own)| recorded != own);
 
         // Each write of the state carries the turn, so an empty write is enough.
@@ -364,7 +364,7 @@ impl Partition {
 
         let source_start = self.logs.source_start.unwrap_or(0);
         let was_mirrored =
-            self.own_turn.round(self.ids()).is_some() || self.newest_turn(cx).below >= end;
+            self.own_turn.history(self.ids()).is_some() || self.newest_turn(cx).shared_end >= end;
         // A difference is not always the first one. If the source has lost its tail and grown
         // again, the offset is only where its log ended at the time.
         let is_compared = end <= source_start || (was_mirrored && differs_from.is_none());
@@ -416,8 +416,11 @@ impl Partition {
                     "all epochs of the producer id are used, continuing with the next producer id"
                 );
             }
-            Report::Stopped { end, fenced } => {
-                info!(%mirror, %topic, partition, end_offset = end, fenced, "stopped")
+            Report::Stopped {
+                end,
+                no_late_appends,
+            } => {
+                info!(%mirror, %topic, partition, end_offset = end, fenced = no_late_appends, "stopped")
             }
             Report::Failed(report) => self.report_failure(&report, cx),
         }
@@ -432,7 +435,7 @@ impl Partition {
         let code = stored.code_name();
         let reason = reason_text::reword(&stored.message());
 
-        let retry_in = match report.failure.way_out {
+        let retry_in = match report.failure.recovery {
             _ if report.is_repaired => {
                 return info!(%mirror, %topic, partition, code, %reason, "partition diverged");
             }

@@ -285,7 +285,7 @@ impl Partition {
         }
 
         let stage = self.recorded.value().fill_stage;
-        if self.state().prefix().is_some()
+        if self.state().lead_in().is_some()
             || matches!(stage, FillStage::Filling | FillStage::Closing)
         {
             return self.destination.broker().map(LaneKey::for_fills);
@@ -575,7 +575,7 @@ impl Partition {
     pub(crate) fn shown_state(&self) -> PartitionState {
         match self.state().state(self.recorded.value().state) {
             PartitionState::Mirroring | PartitionState::EpochFencing
-                if self.recorded.value().fill_stage == FillStage::Prefix =>
+                if self.recorded.value().fill_stage == FillStage::Gap =>
             {
                 PartitionState::LogTruncation
             }

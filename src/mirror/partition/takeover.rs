@@ -190,7 +190,7 @@ impl Partition {
         // fetch can do. That does not matter if the takeover only skips the offsets before the
         // source's log start offset, because it then fetches nothing.
         let has_new_source =
-            self.source.unconfirmed_since().is_some() && self.lifecycle.state().prefix().is_none();
+            self.source.unconfirmed_since().is_some() && self.lifecycle.state().lead_in().is_none();
         if cx.is_ending || has_new_source || !cx.ownership.owns(&self.name) {
             self.takeover.withdraw();
             if !self.takeover.is_led() {
@@ -215,7 +215,7 @@ impl Partition {
             _ if led.permits.is_none() => (TakeoverResult::Void, String::new()),
             Err(error) if error.is_busy() => (TakeoverResult::Void, String::new()),
             Err(TakeoverError::Refused(error)) => (TakeoverResult::Refused, error),
-            Err(TakeoverError::Passing(error)) => (TakeoverResult::Retriable, error),
+            Err(TakeoverError::Retriable(error)) => (TakeoverResult::Retriable, error),
             Ok(()) => {
                 let error = outcome.source_error;
                 let error = error.unwrap_or_else(|| "the source has sent no batch".to_owned());

@@ -133,7 +133,7 @@ impl Partition {
     fn is_switching(&self, cx: &Context) -> bool {
         let switch = cx.parts.states.model().switch(&cx.name);
         switch.is_some_and(|switch| {
-            switch.step >= SwitchStep::Commits && switch.has(&self.name.topic)
+            switch.step >= SwitchStep::Offsets && switch.has(&self.name.topic)
         })
     }
 

@@ -208,7 +208,7 @@ fn loss_or_lag_cause(
     cx: &Context,
 ) -> Option<Reason> {
     let state = partition.state();
-    if let Some(loss) = partition.recorded().value().doubts.reason() {
+    if let Some(loss) = partition.recorded().value().data_loss.reason() {
         return Some(loss);
     }
     if state.copies()
@@ -420,7 +420,7 @@ fn filling(partition: &Partition, now: Instant) -> Option<String> {
         (end.saturating_sub(first) >= WIDE).then(|| progress(activity, first, reached, end, spent))
     };
 
-    if let Some(lead_in) = partition.state().prefix() {
+    if let Some(lead_in) = partition.state().lead_in() {
         let activity = "filling the offsets before the source's log start offset";
         return describe(
             activity,

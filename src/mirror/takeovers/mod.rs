@@ -72,9 +72,9 @@ pub(crate) fn delays_appends(
     let reached = partition.machine().acknowledged_end();
     // A lead-in is never filled by appends if it is longer than `prefix_limit`. The partition waits
     // until a takeover is possible.
-    let is_above_limit = partition.state().prefix().is_some_and(|lead_in| {
+    let is_above_limit = partition.state().lead_in().is_some_and(|lead_in| {
         lead_in.end_offset.saturating_sub(reached) > fill.prefix_limit
-            && partition.fill_stage() != FillStage::Prefix
+            && partition.fill_stage() != FillStage::Gap
     });
     if !is_above_limit && partition.fill_strategy(cx) != Some(FillStrategy::Leave) {
         return false;
@@ -110,7 +110,7 @@ fn order_for(
             records: None,
         })
     };
-    if let Some(lead_in) = partition.state().prefix() {
+    if let Some(lead_in) = partition.state().lead_in() {
         return jump(lead_in.end_offset);
     }
 
@@ -170,7 +170,7 @@ fn is_ready(partition: &Partition, cx: &Context) -> bool {
     partition.takeover().may_lead()
         && partition.is_drained()
         && partition.is_replicated()
-        && (partition.may_append() || partition.state().prefix().is_some())
+        && (partition.may_append() || partition.state().lead_in().is_some())
         && !partition.recorded().may_lack_gap()
         && !lacks_goal
         && !cx.is_ending
@@ -451,7 +451,7 @@ impl Takeovers {
         partitions.each(&members, |partition| {
             let outcome = outcomes.remove(partition.name()).unwrap_or_else(|| {
                 let error = "the task of the takeover has ended without a result".to_owned();
-                TakeoverOutcome::of(Err(TakeoverError::Passing(error)))
+                TakeoverOutcome::of(Err(TakeoverError::Retriable(error)))
             });
             errors.extend(outcome.result.clone().err());
             let error = partition.end_takeover(outcome, cx, effects);
@@ -523,7 +523,7 @@ impl Takeovers {
 
         let pause = match outcome {
             None | Some(Err(TakeoverError::Refused(_))) => REFUSED_TIDY_PAUSE,
-            Some(Ok(()) | Err(TakeoverError::Passing(_))) => TIDY_PAUSE,
+            Some(Ok(()) | Err(TakeoverError::Retriable(_))) => TIDY_PAUSE,
         };
         self.tidy_at = Instant::now() + pause;
         self.is_tidied = !matches!(&outcome, Some(Err(error)) if error.is_busy());

@@ -162,7 +162,7 @@ impl Harness {
         let key = self.mirror.partitions.key_of(&name).unwrap();
         self.on(key, Event::Desired(Desired::default()));
         self.record(key, |value| {
-            (value.state, value.previous_state, value.adopted_below) = (state, previous_state, 0)
+            (value.state, value.previous_state, value.adopted_end) = (state, previous_state, 0)
         });
         key
     }

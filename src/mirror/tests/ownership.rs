@@ -13,7 +13,7 @@ async fn pending_writes_are_cancelled_by_lost_group_contact_a_restart_or_a_reass
         |harness, _| {
             harness
                 .membership
-                .send_modify(|now| Arc::make_mut(now).gaps += 1)
+                .send_modify(|now| Arc::make_mut(now).missed_generations += 1)
         },
         |harness, _| harness.membership.send_modify(|now| *now = Arc::default()),
         |harness, _| harness.mirror.cx.parts.group.set_contact(false),
@@ -61,7 +61,7 @@ async fn with_an_overdue_heartbeat_a_process_may_only_continue_its_own_appends()
 async fn a_partition_reassigned_before_its_revocation_completes_resumes_mirroring() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
-    let effect = harness.partition(key).machine_mut().fence();
+    let effect = harness.partition(key).machine_mut().write_barrier();
     harness.step(key, PartitionAction::Machine(effect));
     let name = harness.partition(key).name().clone();
     harness.membership.send_replace(Arc::new(Membership {

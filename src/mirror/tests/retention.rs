@@ -20,7 +20,7 @@ async fn filling_up_to_the_source_log_start_ends_if_the_destination_already_star
         harness.step(key, PartitionAction::Begin);
         assert!(harness.partition(key).state().works());
         assert_eq!(
-            harness.partition(key).state().prefix().is_some(),
+            harness.partition(key).state().lead_in().is_some(),
             has_lead_in
         );
     }

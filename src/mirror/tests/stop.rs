@@ -63,14 +63,14 @@ impl Harness {
     }
 
     fn is_at_barrier(&mut self, key: PartitionKey) -> bool {
-        matches!(self.stop(key), Stop::Fence { .. })
+        matches!(self.stop(key), Stop::Barrier { .. })
     }
 }
 
 fn stopping(stop: Stop<Instant>) -> State<Instant> {
     State::Stopping {
         stop,
-        only_prefix: false,
+        only_lead_in: false,
         incomparable: None,
         trim: Trim::Idle,
     }
@@ -250,7 +250,7 @@ async fn stopping_writes_its_barrier_only_while_the_process_is_in_contact_with_i
         if failed {
             let reason = "refused".to_owned();
             harness.with(key, |partition, cx, effects| {
-                partition.fail("refused", reason.into(), Cause::Passing, cx, effects)
+                partition.fail("refused", reason.into(), Cause::Retriable, cx, effects)
             });
         }
         harness.partition(key).set_state(stopping(Stop::Drain));

@@ -319,7 +319,7 @@ impl<'v> MirrorFacts<'v> {
         let history = self
             .states
             .history(&MirrorPartition::new(self.mirror, topic, 0));
-        history.is_none_or(|history| history.round > 1 || history.log_end.is_some())
+        history.is_none_or(|history| history.number > 1 || history.log_end.is_some())
     }
 
     pub(crate) fn state_of(&self, partition: &TopicPartition) -> PartitionState {

@@ -399,7 +399,7 @@ impl LossMeter<'_> {
         let ids = (pair.ids.source, pair.ids.destination);
         earlier
             .renewed(&pair.partition, ids, CommonRecords::default())
-            .below
+            .shared_end
     }
 
     /// Requests the open transactions from the source's leader, without their records.

@@ -81,7 +81,7 @@ async fn own_offsets(
         // If the topic was never mirrored, the logs are unrelated, and a comparison would read both
         // in full.
         let own_from = match turns.next() {
-            Some(turn) if turn.fact.is_some() && kept_below(began_at, start..end) == 0 => {
+            Some(turn) if turn.newest_turn.is_some() && kept_below(began_at, start..end) == 0 => {
                 let sides = both_topics.sides(partition, VerifyOptions::default());
                 sides.own_from(turn).await.ok()?
             }

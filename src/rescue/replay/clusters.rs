@@ -384,7 +384,7 @@ impl<'c> Clusters<'c> {
         let record = self.states.destination.topic(&self.mirror_name, topic);
         direction_without_pair(
             record.map(|record| record.desired),
-            first_partition.and_then(|common| common.fact),
+            first_partition.and_then(|common| common.newest_turn),
         )
     }
 }

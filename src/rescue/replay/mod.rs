@@ -280,25 +280,25 @@ impl Replay {
         let Some(tombstones_kept) = configs.tombstones_kept else {
             return Ok(survey);
         };
-        let mut doubts = BTreeSet::new();
+        let mut warnings = BTreeSet::new();
         for partition in &mut survey.partitions {
             partition.fork = self.fork(partition).await?;
             if let Some(fork) = partition.fork
                 && partition.has_work
             {
-                doubts.extend(fork.doubts(tombstones_kept, wall_clock_ms()));
+                warnings.extend(fork.warnings(tombstones_kept, wall_clock_ms()));
             }
         }
         if survey.partitions.iter().any(|partition| partition.has_work) {
             sleep_until(quiet_at).await;
-            doubts.extend(self.topic_warnings(&active_before).await?);
+            warnings.extend(self.topic_warnings(&active_before).await?);
         }
 
-        let doubts = Vec::from_iter(doubts);
-        if self.on_warning == OnWarning::Refuse && !doubts.is_empty() {
-            return Err(ReplayError::Warnings(doubts));
+        let warnings = Vec::from_iter(warnings);
+        if self.on_warning == OnWarning::Refuse && !warnings.is_empty() {
+            return Err(ReplayError::Warnings(warnings));
         }
-        outcome.accepted_warnings = doubts;
+        outcome.accepted_warnings = warnings;
         Ok(survey)
     }
 
@@ -389,14 +389,14 @@ impl Replay {
         let is_written =
             |(before, now): (&Bounds, &Bounds)| now.end != before.end || now.stable < now.end;
 
-        let mut doubts = Vec::new();
+        let mut warnings = Vec::new();
         if before.iter().zip(&now).any(is_written) {
-            doubts.push(ReplayWarning::ProducersWrite);
+            warnings.push(ReplayWarning::ProducersWrite);
         }
         if self.route.target.partitions > self.rescue.partitions {
-            doubts.push(ReplayWarning::PartitionsAdded);
+            warnings.push(ReplayWarning::PartitionsAdded);
         }
-        Ok(doubts)
+        Ok(warnings)
     }
 
     /// Replays one partition at a time. Memory use does not grow with the number of records. But

@@ -97,7 +97,7 @@ impl Watch {
             match value.state {
                 // The lead-in is still being filled. Users see this partition as LOG_TRUNCATION,
                 // not as MIRRORING.
-                PartitionState::Mirroring if stage == FillStage::Prefix => continue,
+                PartitionState::Mirroring if stage == FillStage::Gap => continue,
                 PartitionState::Mirroring => {
                     self.was_mirroring.insert(key.clone());
                 }

@@ -78,7 +78,7 @@ impl World {
             0..3 => {
                 self.note("another broker leads at the destination");
                 destination.elect();
-                return self.recorded().fill_stage == FillStage::Prefix;
+                return self.recorded().fill_stage == FillStage::Gap;
             }
             3 => self.disturb(&destination, Side::Destination),
             4 => self.overtake(Self::write_plain).await,

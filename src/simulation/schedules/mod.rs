@@ -426,13 +426,13 @@ impl World {
     async fn recover(&mut self) {
         self.note("the operator says recover");
         let recorded = self.recorded();
-        self.exceptions.noted_gaps.extend(recorded.doubts.gap);
+        self.exceptions.noted_gaps.extend(recorded.data_loss.gap);
         let failed = recorded.state == PartitionState::Failed;
         let write = PartitionWrite {
             state: failed.then_some(recorded.previous_state.retried_as()),
             expected_state_epoch: Some(recorded.state_epoch),
             retry_attempt: failed.then_some(0),
-            doubts: Some(DataLoss::default()),
+            data_loss: Some(DataLoss::default()),
             ..PartitionWrite::default()
         };
         let _refused = self

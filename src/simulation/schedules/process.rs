@@ -145,7 +145,7 @@ impl Process {
 
         self.publish(|membership| {
             membership.generation = self.states.topic.generation();
-            membership.gaps += u64::from(has_expired);
+            membership.missed_generations += u64::from(has_expired);
             membership.revoking.clear();
             membership.mirror.clear();
             if is_owner {

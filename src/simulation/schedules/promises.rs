@@ -127,7 +127,7 @@ impl World {
 
         let recorded = self.recorded();
         let story = &self.story;
-        if recorded.fill_stage == FillStage::Prefix && recorded.state != PartitionState::Stopped {
+        if recorded.fill_stage == FillStage::Gap && recorded.state != PartitionState::Stopped {
             return;
         }
 
@@ -234,7 +234,7 @@ impl World {
         }
 
         let mut gaps = exceptions.noted_gaps.clone();
-        gaps.extend(self.recorded().doubts.gap);
+        gaps.extend(self.recorded().data_loss.gap);
         assert!(
             gaps.iter().all(|(from, _)| *from >= exceptions.lead_in_end),
             "the lead-in was taken for a gap: {gaps:?}\n{story}"

@@ -218,7 +218,7 @@ impl World {
             self.lose_lease();
         }
         self.order(change).await;
-        if self.recorded().doubts.gap.is_some() && self.chance(70) {
+        if self.recorded().data_loss.gap.is_some() && self.chance(70) {
             self.recover_during_writes().await;
         }
 

@@ -60,8 +60,8 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
         Err(AclError::NoAuthorizer(_)) => return Ok(()),
         // If truemirror is not permitted to read the ACLs of this cluster, it cannot have set a
         // fence there either.
-        Err(AclError::Round(RoundError::Failed(_) | RoundError::Said(_))) => return Ok(()),
-        Err(AclError::Round(RoundError::Unreached(error) | RoundError::Passing(error))) => {
+        Err(AclError::Round(RoundError::Failed(_) | RoundError::AlreadyLogged(_))) => return Ok(()),
+        Err(AclError::Round(RoundError::Unreached(error) | RoundError::Retriable(error))) => {
             return Err(LiftError::Unread {
                 cluster: destination.to_string(),
                 error,

@@ -90,7 +90,7 @@ impl PrincipalCache {
 }
 
 fn retriable(message: String) -> AclError {
-    AclError::Round(RoundError::Passing(message))
+    AclError::Round(RoundError::Retriable(message))
 }
 
 impl MirrorContext {

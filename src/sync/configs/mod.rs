@@ -274,7 +274,7 @@ impl ReportedJob for ConfigCopy {
         self.show_refused(refused.len());
         Some(match outcome {
             Ok(None) if refused.is_empty() => Ok(()),
-            Ok(None) => Err(RoundError::Said(summarize_rejected(
+            Ok(None) => Err(RoundError::AlreadyLogged(summarize_rejected(
                 &refused,
                 &self.remedy(),
             ))),

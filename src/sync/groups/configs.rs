@@ -333,7 +333,7 @@ impl GroupConfigCopy {
                 let remedy = tools.remedy(&[operation], &["--group", group]);
                 RoundError::Failed(format!("{message}; {remedy}"))
             }
-            code if is_retriable_admin_error(code) => RoundError::Passing(message),
+            code if is_retriable_admin_error(code) => RoundError::Retriable(message),
             _ => RoundError::Failed(message),
         });
     }

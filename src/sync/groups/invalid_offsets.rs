@@ -76,7 +76,7 @@ pub(super) async fn repair(
     shares: &BTreeSet<Arc<str>>,
     are_copied: bool,
 ) -> Result<(), RoundError> {
-    let passing = |error: Unavailable| RoundError::Passing(error.to_string());
+    let passing = |error: Unavailable| RoundError::Retriable(error.to_string());
     let mut records = RoundRecords::read(context).await.map_err(passing)?;
     // Groups that consumed records which truemirror has since removed from a diverged topic must be
     // rewound. If the source was unreachable, the final offset sync ended before it did that, so do

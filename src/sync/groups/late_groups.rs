@@ -102,7 +102,7 @@ pub async fn carry(
 }
 
 fn retriable(error: impl Display) -> RoundError {
-    RoundError::Passing(error.to_string())
+    RoundError::Retriable(error.to_string())
 }
 
 /// Returns the topics that this mirror no longer replicates, and that applications use on its

@@ -236,7 +236,7 @@ impl RoundStats {
     fn outcome_if_awaited(&self, awaited: FailureEnd) -> Result<(), RoundError> {
         match &self.failure {
             Some(failure) if failure.end <= awaited => {
-                Err(RoundError::Passing(failure.message.clone()))
+                Err(RoundError::Retriable(failure.message.clone()))
             }
             Some(failure) => Err(RoundError::Failed(failure.message.clone())),
             None => self
@@ -259,7 +259,7 @@ mod tests {
         stats.note_members("members".to_owned());
         assert!(matches!(stats.outcome(), Err(RoundError::Failed(text)) if text == "members"));
         let of_switch = stats.outcome_of_switch();
-        assert!(matches!(of_switch, Err(RoundError::Passing(text)) if text == "members"));
+        assert!(matches!(of_switch, Err(RoundError::Retriable(text)) if text == "members"));
 
         stats.note_needs_operator("denied".to_owned());
         let of_switch = stats.outcome_of_switch();

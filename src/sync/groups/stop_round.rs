@@ -35,7 +35,7 @@ impl OffsetCopy {
         while unreached_rounds < MAX_UNREACHED_ROUNDS {
             match self.round(scope).await {
                 // A retriable error is not counted. The caller's timeout ends these attempts.
-                Some(Err(RoundError::Passing(error))) => *last_error = Some(error),
+                Some(Err(RoundError::Retriable(error))) => *last_error = Some(error),
                 Some(Err(RoundError::Unreached(error))) => {
                     *last_error = Some(error);
                     unreached_rounds = unreached_rounds.saturating_add(1);
@@ -43,7 +43,7 @@ impl OffsetCopy {
                 // A round that had nothing to do proves nothing if the source is unreachable.
                 Some(Ok(())) | None => return self.context.source_contact.view().reachable,
                 // A repetition would fail in the same way.
-                Some(Err(RoundError::Failed(error) | RoundError::Said(error))) => {
+                Some(Err(RoundError::Failed(error) | RoundError::AlreadyLogged(error))) => {
                     *last_error = Some(error);
                     break;
                 }
@@ -126,11 +126,11 @@ impl OffsetCopy {
             let repair = invalid_offsets::repair(&self.context, &copies, &self.shares, is_synced);
             match Box::pin(repair).await {
                 Ok(()) => return,
-                Err(RoundError::Passing(_) | RoundError::Unreached(_)) => {
+                Err(RoundError::Retriable(_) | RoundError::Unreached(_)) => {
                     self.context.destination.request_refresh();
                     sleep(RETRY_PAUSE).await;
                 }
-                Err(RoundError::Failed(error) | RoundError::Said(error)) => {
+                Err(RoundError::Failed(error) | RoundError::AlreadyLogged(error)) => {
                     return warn!(mirror = %self.context.mirror, error, "{UNCHECKED}");
                 }
             }

@@ -44,7 +44,7 @@ impl SwitchRounds {
         self.0.send(SwitchRoundRequest { topics, done }).await.ok();
 
         let ended = |_| {
-            Err(RoundError::Passing(
+            Err(RoundError::Retriable(
                 "the mirror is shutting down".to_owned(),
             ))
         };

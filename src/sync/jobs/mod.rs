@@ -31,11 +31,11 @@ pub enum RoundError {
     Unreached(String),
     /// A retriable error, for example while a group coordinator is loading. It is logged only if it
     /// persists.
-    Passing(String),
+    Retriable(String),
     /// An error that needs an operator. It says what was rejected, and what to do.
     Failed(String),
     /// Like `Failed`, but already logged.
-    Said(String),
+    AlreadyLogged(String),
 }
 
 impl RoundError {
@@ -193,11 +193,11 @@ impl Jobs {
                 debug!(mirror, error, "sync of {what} is waiting for a cluster");
                 return;
             }
-            RoundError::Said(error) => {
+            RoundError::AlreadyLogged(error) => {
                 state.logged = Some(error.clone());
                 (error, false)
             }
-            RoundError::Passing(error) => (error, since.elapsed() >= LOG_RETRIABLE_AFTER),
+            RoundError::Retriable(error) => (error, since.elapsed() >= LOG_RETRIABLE_AFTER),
             RoundError::Failed(error) => (error, true),
         };
 

@@ -117,8 +117,10 @@ impl LastReads {
             Err(RoundError::Unreached(what)) => {
                 (format!("a request received no response: {what}"), false)
             }
-            Err(RoundError::Passing(error)) => (error.clone(), false),
-            Err(RoundError::Failed(error) | RoundError::Said(error)) => (error.clone(), true),
+            Err(RoundError::Retriable(error)) => (error.clone(), false),
+            Err(RoundError::Failed(error) | RoundError::AlreadyLogged(error)) => {
+                (error.clone(), true)
+            }
         };
 
         let (subject, done) = job.words();

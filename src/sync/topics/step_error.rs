@@ -96,8 +96,8 @@ impl From<AclError> for StepError {
     fn from(error: AclError) -> Self {
         match error {
             AclError::Round(RoundError::Unreached(message)) => Self::Unreached(message),
-            AclError::Round(RoundError::Passing(message)) => Self::Waiting(message),
-            AclError::Round(RoundError::Failed(message) | RoundError::Said(message)) => {
+            AclError::Round(RoundError::Retriable(message)) => Self::Waiting(message),
+            AclError::Round(RoundError::Failed(message) | RoundError::AlreadyLogged(message)) => {
                 Self::refusal(message)
             }
             AclError::NoAuthorizer(side) => Self::refusal(format!("the {side} has no authorizer")),

@@ -267,7 +267,7 @@ impl Turns {
                 Link::Unreadable | Link::OtherCluster => {
                     warn!(%mirror, %reason, "the pair cannot change direction automatically")
                 }
-                Link::NeverRan | Link::OneSided | Link::Mutual => {
+                Link::NeverRan | Link::NotMutual | Link::Mutual => {
                     info!(%mirror, %reason, "the pair cannot change direction automatically")
                 }
             }

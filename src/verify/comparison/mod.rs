@@ -92,14 +92,14 @@ impl Rules {
             // compacted away. The filler can stand for an aborted record: a source that loses the
             // marker of a copied transaction aborts it.
             Some(filler) if self.has_replaced_record(filler) => Finding::Different,
-            Some(_) if offset >= common.below => Finding::SuspectKey,
+            Some(_) if offset >= common.shared_end => Finding::SuspectKey,
             _ => Finding::Cleaned,
         }
     }
 
     /// The source's leader epoch at the last record that the newest turn has copied.
     fn copied_epoch(self) -> Option<LeaderEpoch> {
-        let epoch = self.common.fact?.history.source_epoch;
+        let epoch = self.common.newest_turn?.history.source_epoch;
         (epoch != LeaderEpoch::NONE).then_some(epoch)
     }
 
@@ -110,7 +110,7 @@ impl Rules {
         let common = self.common;
         let offset = filler.base_offset;
 
-        let was_read = offset < common.below || common.is_of_stop(offset);
+        let was_read = offset < common.shared_end || common.is_of_stop(offset);
         // Only compare the epochs if the turn ran in this direction. Otherwise its epoch belongs to
         // the other cluster.
         let has_later_epoch = !common.from_destination

@@ -69,7 +69,7 @@ fn compacted(common: CommonRecords) -> Rules {
     Rules {
         common,
         compacted_below: ALL_OFFSETS,
-        common_end: common.below,
+        common_end: common.shared_end,
         ..Rules::default()
     }
 }

@@ -14,7 +14,7 @@ use truemirror_domain::state_topic::values::StateRecord;
 
 pub use self::error::StateRecordError;
 pub use self::fields::*;
-pub use self::values::{divergence, doubts};
+pub use self::values::{data_loss, divergence};
 use crate::bounded::{EncodeError, Reader, Writer};
 use crate::schema::Field;
 pub use crate::watch_record::{LateProducerFields, SourceWatchFields, WatchedPartitionFields};
@@ -92,7 +92,7 @@ mod tests {
 
     fn samples() -> Vec<StateRecord> {
         let history = History {
-            round: 2,
+            number: 2,
             written_from: 5,
             copied_end: 9,
             source_epoch: LeaderEpoch(7),
@@ -128,10 +128,10 @@ mod tests {
                     retry_attempt: -1,
                     error_message: Some("why".into()),
                     state_epoch: 9,
-                    adopted_below: 100,
+                    adopted_end: 100,
                     producer_generation: 2,
                     divergence: divergence(TopicId([3; 16]), 70),
-                    doubts: doubts(5, 9, 11),
+                    data_loss: data_loss(5, 9, 11),
                     fill_stage: FillStage::Closing,
                 })),
             },

@@ -116,7 +116,7 @@ fn partition_fields(value: &PartitionValue) -> PartitionFields {
         Some(divergence) => (divergence.destination_topic_id, divergence.offset),
         None => (TopicId::default(), -1),
     };
-    let (gap_from, gap_end) = value.doubts.gap.unwrap_or((-1, -1));
+    let (gap_from, gap_end) = value.data_loss.gap.unwrap_or((-1, -1));
 
     PartitionFields {
         state: value.state.number(),
@@ -124,13 +124,13 @@ fn partition_fields(value: &PartitionValue) -> PartitionFields {
         retry_attempt: value.retry_attempt,
         error_message: value.error_message.clone(),
         state_epoch: value.state_epoch,
-        adopted_below: value.adopted_below,
+        adopted_below: value.adopted_end,
         producer_generation: value.producer_generation,
         diverged_topic_id,
         diverged_at,
         gap_from,
         gap_end,
-        uncertain_from: value.doubts.uncertain_from.unwrap_or(-1),
+        uncertain_from: value.data_loss.uncertain_from.unwrap_or(-1),
         fill_stage: value.fill_stage.number(),
     }
 }
@@ -142,10 +142,10 @@ fn partition_value(fields: PartitionFields) -> Result<StateValue, StateRecordErr
         retry_attempt: fields.retry_attempt,
         error_message: fields.error_message,
         state_epoch: fields.state_epoch,
-        adopted_below: fields.adopted_below,
+        adopted_end: fields.adopted_below,
         producer_generation: fields.producer_generation,
         divergence: divergence(fields.diverged_topic_id, fields.diverged_at),
-        doubts: doubts(fields.gap_from, fields.gap_end, fields.uncertain_from),
+        data_loss: data_loss(fields.gap_from, fields.gap_end, fields.uncertain_from),
         fill_stage: FillStage::from_number(fields.fill_stage),
     }))
 }
@@ -294,7 +294,7 @@ pub fn divergence(topic_id: TopicId, offset: i64) -> Option<Divergence> {
 
 /// Builds the certain and possible data loss of a partition from the three fields that hold it in
 /// state records and messages.
-pub fn doubts(gap_from: i64, gap_end: i64, uncertain_from: i64) -> DataLoss {
+pub fn data_loss(gap_from: i64, gap_end: i64, uncertain_from: i64) -> DataLoss {
     DataLoss {
         gap: (gap_from >= 0 && gap_end > gap_from).then_some((gap_from, gap_end)),
         uncertain_from: (uncertain_from >= 0).then_some(uncertain_from),

@@ -531,7 +531,7 @@ async fn failed_over(a: &KafkaCluster, b: &KafkaCluster, topic: &str) -> Daemon 
 async fn failback_to_a_log_with_unmirrored_records_fails_and_changes_nothing() {
     let (a, b) = shared_pair().await;
     let topic = unique("topic");
-    let mut there = failed_over(a, b, &topic).await;
+    let mut destination_id = failed_over(a, b, &topic).await;
     let of_topic = ConfigOf::Topic(topic.clone());
     let before = (
         batches(a, &topic, 0).await,
@@ -558,14 +558,14 @@ async fn failback_to_a_log_with_unmirrored_records_fails_and_changes_nothing() {
     );
     assert_eq!(after, before);
     assert_eq!(end_of(b, &topic).await, 15);
-    assert_stopped_without_warnings(&mut there, a, b, &topic).await;
+    assert_stopped_without_warnings(&mut destination_id, a, b, &topic).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failback_with_recreate_logs_what_it_deletes_and_mirrors_the_new_records() {
     let (a, b) = shared_pair().await;
     let topic = unique("topic-anew");
-    let mut there = failed_over(a, b, &topic).await;
+    let mut destination_id = failed_over(a, b, &topic).await;
     let before = topic_id(a, &topic).await;
     let mut back = start_back(b, a, &topic, RECREATE);
     wait_mirrored(&mut back, &topic, 0).await;
@@ -577,7 +577,7 @@ async fn failback_with_recreate_logs_what_it_deletes_and_mirrors_the_new_records
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("offset=10"), "{}", lines[0]);
     // The stopped mirror is not affected. New records flow in one direction only.
-    assert_stopped_without_warnings(&mut there, a, b, &topic).await;
+    assert_stopped_without_warnings(&mut destination_id, a, b, &topic).await;
     produce(b, &topic, 0, &records(4, 5)).await;
     arrives(b, a, &[&topic]).await;
 
@@ -586,8 +586,8 @@ async fn failback_with_recreate_logs_what_it_deletes_and_mirrors_the_new_records
     topic_command(&mut back, "stop", &topic).await;
     wait_in(&mut back, &topic, 0, "STOPPED").await;
     let before = topic_id(b, &topic).await;
-    topic_command(&mut there, "start", &topic).await;
-    wait_mirrored(&mut there, &topic, 0).await;
+    topic_command(&mut destination_id, "start", &topic).await;
+    wait_mirrored(&mut destination_id, &topic, 0).await;
     arrives(a, b, &[&topic]).await;
     assert_eq!(topic_id(b, &topic).await, before);
 }
@@ -598,10 +598,10 @@ async fn failback_after_a_lossless_failover_continues_at_the_end_of_the_log() {
     let topic = unique("topic-planned");
     a.create_topic(&topic, 1, 1, &[]).await;
     produce(a, &topic, 0, &records(1, 15)).await;
-    let mut there = start(a, b, &[&topic, &later(&topic)]);
-    wait_mirrored(&mut there, &topic, 0).await;
-    topic_command(&mut there, "stop", &topic).await;
-    wait_in(&mut there, &topic, 0, "STOPPED").await;
+    let mut destination_id = start(a, b, &[&topic, &later(&topic)]);
+    wait_mirrored(&mut destination_id, &topic, 0).await;
+    topic_command(&mut destination_id, "stop", &topic).await;
+    wait_in(&mut destination_id, &topic, 0, "STOPPED").await;
     produce(b, &topic, 0, &records(3, 5)).await;
     let before = (topic_id(a, &topic).await, batches(a, &topic, 0).await);
     let mut back = start_back(b, a, &topic, "");
@@ -610,5 +610,5 @@ async fn failback_after_a_lossless_failover_continues_at_the_end_of_the_log() {
     assert_eq!(end_of(a, &topic).await, 20);
     assert_eq!(topic_id(a, &topic).await, before.0);
     assert!(batches(a, &topic, 0).await.starts_with(&before.1));
-    assert_stopped_without_warnings(&mut there, a, b, &topic).await;
+    assert_stopped_without_warnings(&mut destination_id, a, b, &topic).await;
 }

@@ -39,7 +39,7 @@ const PHASES: [(SwitchStep, &str); 9] = [
     (SwitchStep::Check, "check"),
     (SwitchStep::Quiet, "stop-writes"),
     (SwitchStep::Records, "mirror-records"),
-    (SwitchStep::Commits, "sync-offsets"),
+    (SwitchStep::Offsets, "sync-offsets"),
     (SwitchStep::Compare, "compare-end-offsets"),
     (SwitchStep::Stop, "stop-mirroring"),
     (SwitchStep::Writable, "make-writable"),
@@ -357,7 +357,7 @@ mod tests {
         let known = SwitchValue::default();
         for (step, lines) in [
             (SwitchStep::Check, 0),
-            (SwitchStep::Commits, 3),
+            (SwitchStep::Offsets, 3),
             (SwitchStep::Quiet, 0),
             (SwitchStep::GivingUp, 0),
             (SwitchStep::Restore, 5),

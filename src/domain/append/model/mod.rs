@@ -528,7 +528,7 @@ impl World {
             let leader_epoch = self.writers[writer].leader_epoch;
             let machine = &mut self.writers[writer].machine;
             let effect = if writes_barrier {
-                machine.fence()
+                machine.write_barrier()
             } else if self.faults.overlap && self.rng.chance(90) {
                 machine.fill_overlapped(end, leader_epoch)
             } else {

@@ -106,7 +106,7 @@ fn plan_topic(link: Link, topic: TopicFacts) -> TopicPlan {
 
 #[test]
 fn the_direction_is_derived_from_the_state_records_of_version_0_3_0() {
-    use Link::{Mutual, NeverRan, OneSided, OtherCluster, Unreadable};
+    use Link::{Mutual, NeverRan, NotMutual, OtherCluster, Unreadable};
     let restoring = TopicValue {
         write_denied: true,
         ..stopped_there(2)
@@ -174,10 +174,10 @@ fn the_direction_is_derived_from_the_state_records_of_version_0_3_0() {
         (Mutual, Some(&added), Some(&running), both, Wait(TheirTurn)),
         (Unreadable, Some(&running), None, both, Act::Copy),
         (Unreadable, None, None, only_source, Wait(PairUnread)),
-        (OneSided, None, Some(&second), both, Act::Claim),
-        (OneSided, None, Some(&second), only_source, Act::Claim),
+        (NotMutual, None, Some(&second), both, Act::Claim),
+        (NotMutual, None, Some(&second), only_source, Act::Claim),
         (
-            OneSided,
+            NotMutual,
             Some(&first),
             Some(&second),
             both,

@@ -75,7 +75,7 @@ fn sort_findings(
 ) {
     // If the opposite mirror does not name this one as its pair, the command does not end it, so
     // its findings are ignored.
-    verdicts.retain(|verdict| verdict.is_local || facts.link() != Some(Link::OneSided));
+    verdicts.retain(|verdict| verdict.is_local || facts.link() != Some(Link::NotMutual));
     let mut findings: Vec<_> = verdicts
         .into_iter()
         .flat_map(|verdict| verdict.findings)
@@ -133,7 +133,7 @@ pub(crate) fn topics_to_finish(
         .map(|name| (name.as_str().into(), Side::Source))
         .collect();
 
-    if facts.link() != Some(Link::OneSided) {
+    if facts.link() != Some(Link::NotMutual) {
         topics.extend(
             facts
                 .active_at_source
@@ -142,7 +142,7 @@ pub(crate) fn topics_to_finish(
         );
     }
     for name in facts.active_at_destination {
-        if facts.link() != Some(Link::OneSided) || facts.states.topic(facts.mirror, name).is_some()
+        if facts.link() != Some(Link::NotMutual) || facts.states.topic(facts.mirror, name).is_some()
         {
             topics.insert(Arc::clone(name), side_of_stopped(facts, name));
         }

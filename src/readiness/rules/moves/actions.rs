@@ -106,7 +106,7 @@ fn missing_records(facts: &MirrorFacts<'_>) -> Option<Finding> {
     let texts = partitions.filter_map(|(key, value)| {
         Some((
             key.partition.topic,
-            value.doubts.facts(facts.source.name())?,
+            value.data_loss.facts(facts.source.name())?,
         ))
     });
     let remedy = "notify the topic owners";

@@ -93,7 +93,7 @@ fn count_unshared_offsets(facts: &MirrorFacts<'_>, side: Side) -> Option<i64> {
             .ask_earlier(|earlier| earlier.shared(name, ids.source, ids.destination, partitions));
 
         for (end, common) in ends.values().zip(common_records) {
-            count = count.saturating_add(end.saturating_sub(common.below).max(0));
+            count = count.saturating_add(end.saturating_sub(common.shared_end).max(0));
         }
     }
     Some(count)

@@ -159,7 +159,7 @@ fn partition_facts(
             copy.adopted_end = facts
                 .states
                 .partition(&key)
-                .map_or(0, |state| state.adopted_below);
+                .map_or(0, |state| state.adopted_end);
         }
         copy
     });

@@ -88,7 +88,7 @@ fn a_write_to_the_standby_is_reported_only_for_a_client_record_in_a_mirroring_pa
         ),
         (
             "the control record of a stop",
-            |scene| scene.partition.adopted_below = 101,
+            |scene| scene.partition.adopted_end = 101,
             &[],
         ),
         (
@@ -282,7 +282,7 @@ fn minor_problems_are_reported_but_do_not_block_a_switch() {
         ),
         (
             "a gap",
-            |scene| scene.partition.doubts.gap = Some((5, 9)),
+            |scene| scene.partition.data_loss.gap = Some((5, 9)),
             &["task records-missing"],
         ),
         (

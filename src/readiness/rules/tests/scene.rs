@@ -189,7 +189,7 @@ impl Scene {
         let history = History {
             source_topic_id: IDS.source,
             destination_topic_id: IDS.destination,
-            round: 1,
+            number: 1,
             written_from: 0,
             copied_end: 100,
             source_epoch: LeaderEpoch(0),

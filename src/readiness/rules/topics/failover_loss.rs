@@ -35,12 +35,12 @@ pub(crate) fn failover_loss(
 
     // The measurement covers only the ends of the moving topics' logs. It misses topics that are
     // not mirrored, and records that the standby is missing at the start of a log.
-    let doubts = [
+    let uncertainties = [
         leaves_topics_out.then_some(Unknown::TopicsLeftOut),
         has(Code::StandbyStartsLate).then_some(Unknown::StandbyStartsLate),
     ];
-    let doubts = doubts.into_iter().flatten().map(Loss::unknown);
-    doubts.chain([measured_loss(facts, moving)]).sum()
+    let uncertainties = uncertainties.into_iter().flatten().map(Loss::unknown);
+    uncertainties.chain([measured_loss(facts, moving)]).sum()
 }
 
 /// The source may have recreated a topic while it was not selected, so its offsets prove nothing

@@ -92,7 +92,7 @@ impl<'k> Keeper<'k> {
         };
 
         let mut pause = self.context.refresh_interval;
-        if let Err(RoundError::Unreached(_) | RoundError::Passing(_)) = outcome {
+        if let Err(RoundError::Unreached(_) | RoundError::Retriable(_)) = outcome {
             pause = pause.min(RETRY_PAUSE);
         }
         self.report(&inputs.duties, begun, outcome);

@@ -176,7 +176,7 @@ impl<'s> Surveyor<'s> {
             )),
             // The principals of these fences come from ACLs, which the sync is about to create.
             FenceKind::Write | FenceKind::Read => {
-                RoundError::Passing(format!("the ACLs of {topics} are not synced yet"))
+                RoundError::Retriable(format!("the ACLs of {topics} are not synced yet"))
             }
         }))
     }

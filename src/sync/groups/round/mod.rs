@@ -157,7 +157,7 @@ impl OffsetCopy {
         let scope = Scope::Switching(topics);
         let mut stats = RoundStats::default();
         if let Err(reason) = self.sync(&scope, &mut stats).await {
-            return Err(RoundError::Passing(reason.to_string()));
+            return Err(RoundError::Retriable(reason.to_string()));
         }
 
         stats.outcome_of_switch()?;
@@ -184,7 +184,7 @@ impl OffsetCopy {
             // gets here while it reloads the state topic after a lost response, and afterwards
             // continues to stop its topics.
             let reason = "this process does not coordinate the mirror now";
-            return Some(Err(RoundError::Passing(reason.to_owned())));
+            return Some(Err(RoundError::Retriable(reason.to_owned())));
         }
 
         let begun = Instant::now();

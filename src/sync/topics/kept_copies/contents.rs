@@ -114,7 +114,7 @@ fn shared_offsets(
 
         // Both logs were equal from where the source began up to where they were last compared, or
         // up to a known divergence.
-        let compared_end = turn.below.max(state.adopted_below);
+        let compared_end = turn.shared_end.max(state.adopted_end);
         let differs_at = state
             .divergence
             .map(|divergence| divergence.offset)

@@ -124,7 +124,7 @@ async fn run_actions(
             policy: context.settings.on_divergence,
             desired: record.desired,
             marked: record.recreating,
-            there: copy.as_ref().map(|copy| copy.topic_id),
+            destination_id: copy.as_ref().map(|copy| copy.topic_id),
             partitions: &partitions,
         });
 

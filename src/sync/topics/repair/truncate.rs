@@ -77,11 +77,10 @@ pub(crate) async fn check_later_steps(
     }
 }
 
-/// A `Passing` error is retriable.
 impl From<TakeoverError> for RepairError {
     fn from(failure: TakeoverError) -> Self {
         match failure {
-            TakeoverError::Passing(message) => Self::Retriable(StepError::Waiting(message)),
+            TakeoverError::Retriable(message) => Self::Retriable(StepError::Waiting(message)),
             TakeoverError::Refused(message) => Self::Fatal(message),
         }
     }
@@ -158,7 +157,7 @@ fn may_truncate(
             Ok(_) => "the topic was paused or stopped before its records were removed".to_owned(),
             Err(reason) => format!("this process may not remove records now: {reason}"),
         };
-        Err(TakeoverError::Passing(message))
+        Err(TakeoverError::Retriable(message))
     })
 }
 
@@ -174,7 +173,7 @@ pub(crate) async fn give_partitions_back(
     };
     match takeover.heal(std::slice::from_ref(topic)).await {
         Ok(()) => Ok(()),
-        Err(TakeoverError::Passing(message)) => Err(StepError::Waiting(message)),
+        Err(TakeoverError::Retriable(message)) => Err(StepError::Waiting(message)),
         Err(TakeoverError::Refused(message)) => Err(StepError::refusal(message)),
     }
 }

@@ -49,10 +49,10 @@ pub(crate) async fn note_expired(
     // there is none. A turn can already be running here, because it begins in the partitions whose
     // logs are equal while others await a repair.
     let turns = context.newest_turns(topic, ids, partitions);
-    // The released field `round` numbers the turns, from 1.
+    // Turns are numbered from 1.
     let has_earlier_turn = |turn: &CommonRecords| match turn.running() {
-        Some(running) => running.round > 1,
-        None => turn.fact.is_some(),
+        Some(running) => running.number > 1,
+        None => turn.newest_turn.is_some(),
     };
     if context.pairing.is_none() || !turns.iter().any(has_earlier_turn) {
         return Ok(());
@@ -66,7 +66,7 @@ pub(crate) async fn note_expired(
     for (index, turn) in (0..).zip(turns) {
         let last_turn = match turn.running() {
             // This mirror has not begun its turn, so the newest turn is the previous one.
-            None => turn.fact.map(|fact| fact.history),
+            None => turn.newest_turn.map(|turn| turn.history),
             // The partition is already being mirrored, and may have been trimmed.
             Some(_) if checkpoint == ExpiryCheckpoint::BeforeRemoval => continue,
             // The turn has begun, but nothing has been trimmed yet.
@@ -137,6 +137,6 @@ fn previous_turn(
     let reverse_turn = context.upstream.model()?.history(&key)?;
 
     let is_predecessor = reverse_turn.source_topic_id == running.destination_topic_id
-        && reverse_turn.round.saturating_add(1) == running.round;
+        && reverse_turn.number.saturating_add(1) == running.number;
     is_predecessor.then_some(reverse_turn)
 }

@@ -148,7 +148,7 @@ pub(crate) async fn repair_guard(
         let difference = DivergenceFacts {
             offset,
             is_of_client: true,
-            adopted_below: Some(value.adopted_below).filter(|end| *end >= 0),
+            adopted_end: Some(value.adopted_end).filter(|end| *end >= 0),
             repaired_end: repaired
                 .as_ref()
                 .and_then(Note::value::<kinds::Repaired>)

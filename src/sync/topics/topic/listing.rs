@@ -273,7 +273,7 @@ impl Topic {
         is_unheld
             || self.states(context).all(|value| match value.state {
                 PartitionState::LogTruncation => {
-                    value.previous_state == PartitionState::Stopped && value.adopted_below < 0
+                    value.previous_state == PartitionState::Stopped && value.adopted_end < 0
                 }
                 state => state == PartitionState::Stopped,
             })

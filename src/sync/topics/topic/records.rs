@@ -150,7 +150,7 @@ impl Topic {
         let is_adopted = |value: &PartitionValue| {
             value.state != PartitionState::Stopped
                 && !value.has_failed_for_good()
-                && (value.adopted_below >= 0 || value.state == PartitionState::Mirroring)
+                && (value.adopted_end >= 0 || value.state == PartitionState::Mirroring)
         };
         if states.into_iter().any(is_adopted) {
             let is_deleted = false;

@@ -12,7 +12,7 @@ use truemirror_config::Config;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Topics};
-use truemirror_takeover::{ALWAYS_PERMITTED, Cut, Takeover};
+use truemirror_takeover::{ALWAYS_PERMITTED, Takeover, Truncation};
 
 use crate::failback::rescue::{only_at, rescue_topics, restored};
 use crate::failback::round_trips::failed_over;
@@ -66,11 +66,11 @@ fn takeover(cluster: &KafkaCluster) -> (Cluster, Takeover) {
 
 /// Builds one truncation per partition from its `(from, end)` offsets. Everything from `from` on is
 /// removed.
-async fn cuts(cluster: &Cluster, topic: &str, ends: &[(i64, i64)]) -> Vec<Cut> {
+async fn cuts(cluster: &Cluster, topic: &str, ends: &[(i64, i64)]) -> Vec<Truncation> {
     let topics = Topics::Named(vec![topic.into()]);
     let metadata = cluster.refresh(topics).await.unwrap();
     let topic_id = metadata.topic_id(topic);
-    let cut = |(partition, (from, end)): (i32, &(i64, i64))| Cut {
+    let cut = |(partition, (from, end)): (i32, &(i64, i64))| Truncation {
         partition: TopicPartition::new(topic, partition),
         topic_id,
         from: *from,

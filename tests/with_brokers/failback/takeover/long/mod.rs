@@ -30,7 +30,7 @@ const ELECT_LEADERS: i16 = 43;
 
 /// Creates a topic with five records on every broker. Returns its name and the truncation that
 /// removes them.
-async fn five_records(brokers: &KafkaCluster, cluster: &Cluster) -> (String, Vec<Cut>) {
+async fn five_records(brokers: &KafkaCluster, cluster: &Cluster) -> (String, Vec<Truncation>) {
     let topic = unique("cut");
     let all = brokers.broker_ids().len() as i16;
     brokers.create_topic(&topic, 1, all, &[]).await;
