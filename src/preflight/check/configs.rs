@@ -115,13 +115,13 @@ impl Validator<'_> {
                 TopicPlan::Keep {
                     source,
                     destination,
-                    known,
+                    to_restore,
                     ..
                 },
                 _,
             ) => {
                 let mut missing =
-                    to_be_held(source, destination, known, |key| self.is_excluded(key));
+                    to_be_held(source, destination, to_restore, |key| self.is_excluded(key));
                 let negotiator = self.clusters.destination.negotiator(&self.connection);
                 match negotiator
                     .overrides(name, &destination.effective, &mut missing)

@@ -125,7 +125,7 @@ fn topic_rows(
             partitions,
             source,
             destination,
-            known,
+            to_restore,
         } => {
             let mut rows = Vec::new();
             if let TopicAction::Grow { to } = next_step(topic.partitions, Some(*partitions)) {
@@ -135,7 +135,7 @@ fn topic_rows(
 
             let in_force = &destination.effective;
             let held = held_configs(&source.effective, in_force);
-            let missing = to_be_held(source, destination, known, config_exclude);
+            let missing = to_be_held(source, destination, to_restore, config_exclude);
             let differ = topic.config_changes(config_exclude);
             rows.extend(differ.into_iter().map(|(key, value)| {
                 let row = Row::new(mirror, "config", format!("{name} {key}"), Action::Set);
@@ -313,7 +313,7 @@ mod tests {
                     own: values(own),
                     effective: effective.clone(),
                 },
-                known: Vec::new(),
+                to_restore: Vec::new(),
             },
         };
         assert!(shown(&topic(3, &held, &[("segment.ms", "60000")])).is_empty());

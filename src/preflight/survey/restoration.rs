@@ -21,14 +21,15 @@ pub(super) struct CopyConfigs<'c> {
     pub(super) source_retention: Retention,
     pub(super) copy: Configs,
     /// The values to restore on a switch or failover that the state topic already has.
-    pub(super) known: &'c [ConfigChange],
+    pub(super) to_restore: &'c [ConfigChange],
 }
 
 impl CopyConfigs<'_> {
     pub(super) fn restoration(self, defaults: &Configs, exclude: &NamePatterns) -> Restoration {
         let is_excluded = |key: &str| exclude.matches(key);
         let current = topic_configs(&self.copy);
-        let former_value = |key: &str| match self.known.iter().find(|(name, _)| **name == *key) {
+        let former_value = |key: &str| match self.to_restore.iter().find(|(name, _)| **name == *key)
+        {
             Some((_, value)) => value.clone(),
             None => current.own.get(key).cloned(),
         };

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use truemirror_coordinator::copies::KEEP_PREFIX;
-use truemirror_coordinator::{Earlier, Pairing};
+use truemirror_coordinator::{Earlier, Pairing, ReadModel};
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failback::planner::{Act, WaitCause};
+use truemirror_domain::failback::planner::{Act, Plan, WaitCause};
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::standing::{MirrorTopicState, Standing, TopicBlocker, TopicUsage};
@@ -81,7 +81,7 @@ pub(crate) enum TopicPlan {
         destination: SourceConfigs,
         /// The values that a switch or failover restores, as saved in the state topic when the
         /// configs were overridden.
-        known: Vec<ConfigChange>,
+        to_restore: Vec<ConfigChange>,
     },
     /// An operator has paused or stopped mirroring of the topic, so `run` leaves it alone.
     Leave(DesiredState),
@@ -135,7 +135,7 @@ impl Topic {
         let TopicPlan::Keep {
             source,
             destination,
-            known,
+            to_restore,
             ..
         } = &self.plan
         else {
@@ -143,7 +143,7 @@ impl Topic {
         };
 
         let held = held_configs(&source.effective, &destination.effective);
-        let copied = |key: &str| is_copied(key, is_excluded) && !is_reserved(known, key);
+        let copied = |key: &str| is_copied(key, is_excluded) && !is_reserved(to_restore, key);
         let mut changes = differences(&shown(&source.own), &shown(&destination.own), &held, copied);
         changes.extend(shown(&self.tiering));
         changes
@@ -179,133 +179,19 @@ pub(crate) async fn plan_topics(
     pairing: Option<&Pairing>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
 ) -> MirrorTopics {
-    let mut topics = MirrorTopics::new();
-    let mut requested: BTreeMap<Arc<str>, i32> = BTreeMap::new();
-    for (name, metadata) in clusters.selected() {
-        if metadata.error.is_none() && !metadata.partitions.is_empty() {
-            requested.insert(Arc::clone(name), count(metadata));
-        } else {
-            // `run` skips the topic while the source reports the error.
-            let message = format!(
-                "{} reports {} for the topic",
-                clusters.source.name(),
-                metadata.error
-            );
-            let plan = TopicPlan::Unknown(SurveyError::new(message, ""));
-            let partitions = 0;
-            topics.insert(Arc::clone(name), Topic::new(partitions, plan));
-        }
-    }
-
+    let (mut requested, mut topics) = selected_topics(clusters);
     let names: Vec<Arc<str>> = requested.keys().cloned().collect();
-    let (source, mut destination) = configs_of_both(clusters, &names).await;
-    let defaults = Box::pin(destination_defaults(clusters))
-        .await
-        .unwrap_or_default();
-    for configs in destination.values_mut().flatten() {
-        *configs = with_defaults_of(&defaults, std::mem::take(configs));
-    }
+    let configs = TopicConfigs::read(clusters, &names).await;
 
     clusters
         .states
         .show_late_starts(&clusters.source.cluster, &clusters.destination.cluster);
-    let other_prefix = clusters.states.other_prefix(
-        &clusters.mirror.name.as_str().into(),
-        &clusters.mirror.topics.filter.prefix,
-        &clusters.source.listing,
-    );
-    let mirror: Arc<str> = clusters.mirror.name.as_str().into();
-    let together = |first: &str, second: &str| {
-        clusters
-            .mirror
-            .topics
-            .filter
-            .selects_together(first, second)
-    };
+    let planner = Planner::new(clusters, pairing);
+    planner.skip_unmirrored(&mut requested);
+
     let mut missing = Vec::new();
-    let (acts, left_by_pair) = pairing
-        .map(Pairing::plan)
-        .map(|plan| (plan.topics, plan.unmirrored))
-        .unwrap_or_default();
-    let recreated = clusters
-        .states
-        .recreated_topics(&mirror, Some(&clusters.source.listing));
-    let reselected = clusters.selector().reselected(clusters.states);
-    let there = clusters
-        .upstream
-        .model()
-        .zip(clusters.destination.listing.cluster_id.as_ref());
-
-    // Skip the topics that were recreated on the source or are no longer mirrored.
-    // `plan::kept_copies` has the rows about them.
-    requested.retain(|name, _| {
-        !recreated.contains(name) && (reselected.contains(name) || !left_by_pair.contains_key(name))
-    });
-
     for (name, partitions) in requested {
-        let here = clusters.destination.listing.topics.get(&name);
-        let known = clusters.states.topic(&mirror, &name);
-        let mut usage = TopicUsage {
-            copy: Seen::found(here.map(|here| here.topic_id)),
-            reverse_mirror: there.and_then(|(there, ours)| there.mirrors_from(ours, &name).pop()),
-            on_divergence: Some(clusters.mirror.policy.on_divergence),
-            ..clusters.states.topic_usage(&mirror, &name)
-        };
-        // If an earlier mirror of the same configuration also selects this new topic, `run` would
-        // assign the topic to that mirror first.
-        if let (None, Some(earlier)) = (&known, taken.get(&name)) {
-            usage
-                .others
-                .insert(Arc::clone(earlier), MirrorTopicState::Mirrored);
-        }
-
-        let mut known = known.unwrap_or_default();
-        let waits = match acts.get(&name).map(|topic| topic.act) {
-            Some(Act::Claim) => {
-                known.desired = DesiredState::Mirroring;
-                None
-            }
-            Some(Act::Release) => Some(WaitCause::Conflict),
-            Some(Act::Wait(reason)) => Some(reason),
-            Some(Act::Copy) | None => None,
-        };
-
-        // The first blocker decides. `None` means that the topic has to be created.
-        let plan = if let Some(text) = &other_prefix {
-            Some(TopicPlan::Taken {
-                reason: format!("{text}; {KEEP_PREFIX}"),
-                by: TakenBy::OtherPrefix,
-            })
-        } else if let (Some(pairing), Some(reason)) = (pairing, waits) {
-            Some(TopicPlan::StandsBy(pairing.reason(reason, from_ref(&name))))
-        } else if known.desired != DesiredState::Mirroring {
-            Some(TopicPlan::Leave(known.desired))
-        } else if let Standing::Refused(blocker) = usage.standing() {
-            Some(TopicPlan::Taken {
-                reason: blocker.in_words(&mirror, &name),
-                by: TakenBy::OtherMirror(blocker),
-            })
-        } else if here.is_none()
-            && pairing.is_none()
-            && clusters.states.defers_new_topic(&mirror, &name, together)
-        {
-            Some(TopicPlan::Leave(DesiredState::Stopped))
-        } else {
-            taken.insert(Arc::clone(&name), Arc::clone(&mirror));
-            let known = known.restored_configs;
-            existing(
-                clusters,
-                &name,
-                partitions,
-                here,
-                &source,
-                &destination,
-                known,
-            )
-            .unwrap_or_else(Some)
-        };
-
-        match plan {
+        match planner.plan(&name, partitions, &configs, taken) {
             Some(plan) => {
                 topics.insert(name, Topic::new(partitions, plan));
             }
@@ -314,35 +200,243 @@ pub(crate) async fn plan_topics(
     }
 
     let storage = TieredStorage::of(&clusters.destination.cluster);
-    let created = stream::iter(missing)
-        .map(|(name, partitions)| {
-            let source = &source;
-            let defaults = &defaults;
-            let storage = &storage;
-            async move {
-                let topic = create(clusters, &name, partitions, source, defaults, storage).await;
-                (
-                    name,
-                    topic.unwrap_or_else(|plan| Topic::new(partitions, plan)),
-                )
-            }
-        })
-        .buffer_unordered(VALIDATED_AT_ONCE);
-    topics.extend(created.collect::<Vec<_>>().await);
+    topics.extend(validate_creations(clusters, missing, &configs, &storage).await);
+    planner.find_write_fences(&mut topics);
+    add_config_plans(clusters, &mut topics, configs, &storage).await;
+    topics
+}
 
-    let earlier = Earlier {
-        mirror: &mirror,
-        here: clusters.states,
-        there,
-    };
+/// Splits the selected topics into those to plan, with their partition counts, and those for which
+/// the source reports an error. `run` skips a topic while it does.
+fn selected_topics(clusters: &MirrorClusters<'_>) -> (BTreeMap<Arc<str>, i32>, MirrorTopics) {
+    let mut requested = BTreeMap::new();
+    let mut skipped = MirrorTopics::new();
+    for (name, metadata) in clusters.selected() {
+        if metadata.error.is_none() && !metadata.partitions.is_empty() {
+            requested.insert(Arc::clone(name), count(metadata));
+        } else {
+            let message = format!(
+                "{} reports {} for the topic",
+                clusters.source.name(),
+                metadata.error
+            );
+            let plan = TopicPlan::Unknown(SurveyError::new(message, ""));
+            let partitions = 0;
+            skipped.insert(Arc::clone(name), Topic::new(partitions, plan));
+        }
+    }
+    (requested, skipped)
+}
+
+/// The configs that the plans of a mirror's topics depend on.
+struct TopicConfigs {
+    source: Described<SourceTopic>,
+    /// Those of the existing copies, completed with `defaults`.
+    destination: Described,
+    /// The destination's defaults.
+    defaults: Configs,
+}
+
+impl TopicConfigs {
+    async fn read(clusters: &MirrorClusters<'_>, names: &[Arc<str>]) -> Self {
+        let (source, mut destination) = configs_of_both(clusters, names).await;
+        let defaults = Box::pin(destination_defaults(clusters))
+            .await
+            .unwrap_or_default();
+        for configs in destination.values_mut().flatten() {
+            *configs = with_defaults_of(&defaults, std::mem::take(configs));
+        }
+        Self {
+            source,
+            destination,
+            defaults,
+        }
+    }
+}
+
+/// Plans single topics from what the state topics say. It sends no requests.
+struct Planner<'p> {
+    clusters: &'p MirrorClusters<'p>,
+    mirror: Arc<str>,
+    /// The pair and its plan, if the mirror is part of one.
+    pair: Option<(&'p Pairing, Plan)>,
+    /// Says so if the mirror has created copies with another `mirror.topics.prefix`.
+    other_prefix: Option<String>,
+    /// The state topic of the source, and the cluster ID of the destination, if both are known.
+    source_states: Option<(&'p ReadModel, &'p Arc<str>)>,
+}
+
+impl<'p> Planner<'p> {
+    fn new(clusters: &'p MirrorClusters<'p>, pairing: Option<&'p Pairing>) -> Self {
+        let mirror: Arc<str> = clusters.mirror.name.as_str().into();
+        let other_prefix = clusters.states.other_prefix(
+            &mirror,
+            &clusters.mirror.topics.filter.prefix,
+            &clusters.source.listing,
+        );
+        let destination_id = clusters.destination.listing.cluster_id.as_ref();
+        Self {
+            clusters,
+            mirror,
+            pair: pairing.map(|pairing| (pairing, pairing.plan())),
+            other_prefix,
+            source_states: clusters.upstream.model().zip(destination_id),
+        }
+    }
+
+    /// Removes the topics that were recreated on the source or are no longer mirrored.
+    /// `plan::kept_copies` has the rows about them.
+    fn skip_unmirrored(&self, requested: &mut BTreeMap<Arc<str>, i32>) {
+        let clusters = self.clusters;
+        let recreated = clusters
+            .states
+            .recreated_topics(&self.mirror, Some(&clusters.source.listing));
+        let reselected = clusters.selector().reselected(clusters.states);
+        let pair_plan = self.pair.as_ref().map(|(_, plan)| plan);
+        requested.retain(|name, _| {
+            let is_left_by_pair = pair_plan.is_some_and(|plan| plan.unmirrored.contains_key(name));
+            !recreated.contains(name) && (reselected.contains(name) || !is_left_by_pair)
+        });
+    }
+
+    /// Returns the plan for a topic, or `None` if the topic has to be created. The first blocker
+    /// decides. A topic without one is added to `taken`.
+    fn plan(
+        &self,
+        name: &Arc<str>,
+        partitions: i32,
+        configs: &TopicConfigs,
+        taken: &mut BTreeMap<Arc<str>, Arc<str>>,
+    ) -> Option<TopicPlan> {
+        let (clusters, mirror) = (self.clusters, &self.mirror);
+        let copy = clusters.destination.listing.topics.get(name);
+        let record = clusters.states.topic(mirror, name);
+        // If an earlier mirror of the same configuration also selects this new topic, `run` would
+        // assign the topic to that mirror first.
+        let earlier_mirror = taken.get(name).filter(|_| record.is_none());
+        let usage = self.usage(name, copy, earlier_mirror);
+
+        let mut record = record.unwrap_or_default();
+        let pair_plan = self
+            .pair
+            .as_ref()
+            .and_then(|(_, plan)| plan.topics.get(name));
+        let waits = match pair_plan.map(|topic| topic.act) {
+            Some(Act::Claim) => {
+                record.desired = DesiredState::Mirroring;
+                None
+            }
+            Some(Act::Release) => Some(WaitCause::Conflict),
+            Some(Act::Wait(reason)) => Some(reason),
+            Some(Act::Copy) | None => None,
+        };
+        let filter = &clusters.mirror.topics.filter;
+        let together = |first: &str, second: &str| filter.selects_together(first, second);
+
+        if let Some(text) = &self.other_prefix {
+            Some(TopicPlan::Taken {
+                reason: format!("{text}; {KEEP_PREFIX}"),
+                by: TakenBy::OtherPrefix,
+            })
+        } else if let (Some((pairing, _)), Some(reason)) = (&self.pair, waits) {
+            Some(TopicPlan::StandsBy(pairing.reason(reason, from_ref(name))))
+        } else if record.desired != DesiredState::Mirroring {
+            Some(TopicPlan::Leave(record.desired))
+        } else if let Standing::Refused(blocker) = usage.standing() {
+            Some(TopicPlan::Taken {
+                reason: blocker.in_words(mirror, name),
+                by: TakenBy::OtherMirror(blocker),
+            })
+        } else if copy.is_none()
+            && self.pair.is_none()
+            && clusters.states.defers_new_topic(mirror, name, together)
+        {
+            Some(TopicPlan::Leave(DesiredState::Stopped))
+        } else {
+            taken.insert(Arc::clone(name), Arc::clone(mirror));
+            existing(
+                clusters,
+                name,
+                partitions,
+                copy,
+                configs,
+                record.restored_configs,
+            )
+            .unwrap_or_else(Some)
+        }
+    }
+
+    /// Returns who uses the topic. `earlier_mirror` counts as mirroring it.
+    fn usage(
+        &self,
+        name: &Arc<str>,
+        copy: Option<&TopicMetadata>,
+        earlier_mirror: Option<&Arc<str>>,
+    ) -> TopicUsage {
+        let mut usage = TopicUsage {
+            copy: Seen::found(copy.map(|copy| copy.topic_id)),
+            reverse_mirror: self
+                .source_states
+                .and_then(|(states, ours)| states.mirrors_from(ours, name).pop()),
+            on_divergence: Some(self.clusters.mirror.policy.on_divergence),
+            ..self.clusters.states.topic_usage(&self.mirror, name)
+        };
+        if let Some(earlier) = earlier_mirror {
+            usage
+                .others
+                .insert(Arc::clone(earlier), MirrorTopicState::Mirrored);
+        }
+        usage
+    }
+
+    fn find_write_fences(&self, topics: &mut MirrorTopics) {
+        let earlier = Earlier {
+            mirror: &self.mirror,
+            here: self.clusters.states,
+            there: self.source_states,
+        };
+        for (name, topic) in topics {
+            topic.has_write_fence = earlier.has_write_fence(name);
+        }
+    }
+}
+
+/// Plans the `missing` topics, each with its partition count.
+async fn validate_creations(
+    clusters: &MirrorClusters<'_>,
+    missing: Vec<(Arc<str>, i32)>,
+    configs: &TopicConfigs,
+    storage: &TieredStorage,
+) -> Vec<(Arc<str>, Topic)> {
+    let (source, defaults) = (&configs.source, &configs.defaults);
+    stream::iter(missing)
+        .map(|(name, partitions)| async move {
+            let topic = create(clusters, &name, partitions, source, defaults, storage).await;
+            (
+                name,
+                topic.unwrap_or_else(|plan| Topic::new(partitions, plan)),
+            )
+        })
+        .buffer_unordered(VALIDATED_AT_ONCE)
+        .collect()
+        .await
+}
+
+/// Adds to each mirrored topic the configs of tiered storage that its existing copy lacks, and the
+/// changes that a switch would make.
+async fn add_config_plans(
+    clusters: &MirrorClusters<'_>,
+    topics: &mut MirrorTopics,
+    mut configs: TopicConfigs,
+    storage: &TieredStorage,
+) {
     let exclude = &clusters.mirror.topics.config_exclude;
-    for (name, topic) in &mut topics {
-        topic.has_write_fence = earlier.has_write_fence(name);
-        let Some(Ok(original)) = source.get(name) else {
+    for (name, topic) in topics {
+        let Some(Ok(original)) = configs.source.get(name) else {
             continue;
         };
 
-        let (source, copy, known) = match &topic.plan {
+        let (source, copy, to_restore) = match &topic.plan {
             TopicPlan::Create {
                 source,
                 creation,
@@ -351,14 +445,14 @@ pub(crate) async fn plan_topics(
             TopicPlan::Keep {
                 source,
                 destination: copy,
-                known,
+                to_restore,
                 ..
             } => {
                 topic.tiering = storage
                     .missing_configs(source, &copy.effective, exclude)
                     .await;
-                let described = destination.remove(name).and_then(Result::ok);
-                (source, described.unwrap_or_default(), known.as_slice())
+                let described = configs.destination.remove(name).and_then(Result::ok);
+                (source, described.unwrap_or_default(), to_restore.as_slice())
             }
             _ => continue,
         };
@@ -366,11 +460,10 @@ pub(crate) async fn plan_topics(
             source,
             source_retention: original.retention(),
             copy,
-            known,
+            to_restore,
         };
-        topic.restoration = Some(facts.restoration(&defaults, exclude));
+        topic.restoration = Some(facts.restoration(&configs.defaults, exclude));
     }
-    topics
 }
 
 /// The topics among `names` whose copies are tiered, or would be.
@@ -506,9 +599,8 @@ fn existing(
     name: &str,
     partitions: i32,
     here: Option<&TopicMetadata>,
-    source: &Described<SourceTopic>,
-    destination: &Described,
-    known: Vec<ConfigChange>,
+    configs: &TopicConfigs,
+    to_restore: Vec<ConfigChange>,
 ) -> Result<Option<TopicPlan>, TopicPlan> {
     if let Some(here) = here
         && !here.error.is_none()
@@ -525,13 +617,13 @@ fn existing(
         (TopicAction::Refuse { reason }, _) => Err(TopicPlan::Unfit(reason)),
         (TopicAction::Create, _) | (_, None) => Ok(None),
         (TopicAction::Grow { .. } | TopicAction::Nothing, Some(here)) => {
-            let source = described(clusters.source, name, source)?;
-            let destination = described(clusters.destination, name, destination)?;
+            let source = described(clusters.source, name, &configs.source)?;
+            let destination = described(clusters.destination, name, &configs.destination)?;
             Ok(Some(TopicPlan::Keep {
                 partitions: count(here),
                 source: source.configs(destination),
                 destination: topic_configs(destination),
-                known,
+                to_restore,
             }))
         }
     }
