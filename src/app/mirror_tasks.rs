@@ -26,7 +26,7 @@ use truemirror_failover::producer_ids;
 use truemirror_failover::removals::Previews;
 use truemirror_failover::switch::{Preparations, Switcher};
 use truemirror_failover::write_fence::WriteFence;
-use truemirror_failover::{epochs, source_watch, stop_results};
+use truemirror_failover::{epochs, results, source_watch};
 use truemirror_host::wall_clock_ms;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::membership::GroupHandle;
@@ -394,7 +394,7 @@ impl MirrorBuilder<'_> {
         };
 
         jobs.extend([
-            stop_results::run(context.clone(), Arc::new(observe)),
+            results::run(context.clone(), Arc::new(observe)),
             view.configs.clone().run(),
             bulk_fill::run(context.clone()),
             view.switcher.clone().run(),

@@ -211,7 +211,7 @@ impl View {
             let source = mirror.source_contact.view_of_responses();
             last_contact.set(silent_seconds(source.since_last_answer));
             let stop_estimate = metrics.stop_estimate_seconds.with_label_values(&labels);
-            stop_estimate.set(mirror.forecaster.stop_time().silent.as_secs_f64());
+            stop_estimate.set(mirror.forecaster.failover_time().silent.as_secs_f64());
 
             let commit_ages = &metrics.group_commit_age_seconds;
             match mirror.jobs.commit_age() {
@@ -323,7 +323,7 @@ impl View {
         status.switch = model.switch(name).and_then(|switch| switch.words());
         status.write_fence = mirror.write_fence.notice();
         status.group_repeats = mirror.jobs.repeats();
-        status.stop_estimate_seconds = Some(mirror.forecaster.stop_time().silent.as_secs_f64());
+        status.stop_estimate_seconds = Some(mirror.forecaster.failover_time().silent.as_secs_f64());
         status
     }
 }

@@ -7,7 +7,7 @@ use truemirror_host::boxed;
 use crate::operate::command_report::Reporter;
 use crate::operate::routing::route::find_listener;
 use crate::operate::routing::target::{Choice, find_target};
-use crate::operate::{self, CommandSummary, FinishArgs, OperateError, StopArgs, SwitchArgs};
+use crate::operate::{self, CommandSummary, FailoverArgs, FinishArgs, OperateError, SwitchArgs};
 use crate::{Command, exit};
 
 /// Runs the command and returns its exit code. A command that does not talk to a process is a usage
@@ -85,7 +85,7 @@ async fn run(command: Command, reporter: &mut Reporter) -> Result<u8, OperateErr
             let target = find_target(&args.mirror, &args.route, Choice::Named).await?;
             operate::delete(&reporter.attach(target), args.dry_run).await?
         }
-        Command::Failover(args) | Command::Stop(args) => return stop(args, reporter).await,
+        Command::Failover(args) | Command::Stop(args) => return fail_over(args, reporter).await,
         Command::Switch(args) => switch(args, reporter).await?,
         Command::Finish(args) => finish(args, reporter).await?,
         _ => return Ok(exit::USAGE),
@@ -94,7 +94,7 @@ async fn run(command: Command, reporter: &mut Reporter) -> Result<u8, OperateErr
     Ok(exit::from_success(has_succeeded))
 }
 
-async fn stop(args: StopArgs, reporter: &mut Reporter) -> Result<u8, OperateError> {
+async fn fail_over(args: FailoverArgs, reporter: &mut Reporter) -> Result<u8, OperateError> {
     let to = args.direction.to.as_deref();
     let mut flags = args.flags;
     flags.wait |= flags.json;
@@ -109,7 +109,7 @@ async fn stop(args: StopArgs, reporter: &mut Reporter) -> Result<u8, OperateErro
         to,
     };
     let target = find_target(&args.mirror, &args.route, choice).await?;
-    operate::stop(&reporter.attach(target), &flags).await
+    operate::fail_over(&reporter.attach(target), &flags).await
 }
 
 async fn switch(args: SwitchArgs, reporter: &mut Reporter) -> Result<bool, OperateError> {

@@ -17,7 +17,7 @@ use crate::follow::FollowArgs;
 use crate::help;
 use crate::operate::FinishArgs;
 use crate::operate::{
-    DeleteArgs, DescribeArgs, ListArgs, PauseArgs, ResumeArgs, StartArgs, StatusArgs, StopArgs,
+    DeleteArgs, DescribeArgs, FailoverArgs, ListArgs, PauseArgs, ResumeArgs, StartArgs, StatusArgs,
     SwitchArgs,
 };
 use crate::replay::ReplayArgs;
@@ -27,7 +27,7 @@ use crate::verify::VerifyArgs;
 /// The time limit of `failover --wait` without `--timeout`. If the source has responded, a failover
 /// first waits for its new partitions, its last records and its last consumer offsets. The limit is
 /// long enough for all three.
-const DEFAULT_STOP_WAIT: Duration = Duration::from_secs(240);
+const DEFAULT_FAILOVER_WAIT: Duration = Duration::from_secs(240);
 
 /// The command line.
 #[derive(Debug, Parser)]
@@ -66,7 +66,7 @@ impl CommandLine {
             && let Some((_, of_stop)) = matches.subcommand()
             && of_stop.value_source("timeout") == Some(ValueSource::DefaultValue)
         {
-            args.flags.wait_limit = Some(DEFAULT_STOP_WAIT);
+            args.flags.wait_limit = Some(DEFAULT_FAILOVER_WAIT);
         }
         Ok(read)
     }
@@ -186,13 +186,13 @@ pub enum Command {
     /// In a pair, the old cluster becomes the standby when it comes back. With a one-way mirror,
     /// failback requires a reverse mirror.
     #[command(after_help = help::FAILOVER_HELP)]
-    Failover(StopArgs),
+    Failover(FailoverArgs),
     /// Stop mirroring topics and make them writable: see failover
     ///
     /// stop and promote are aliases for failover, with the same flags and exit codes. They may lose
     /// records; see truemirror failover --help. To suspend mirroring and continue later, use pause.
     #[command(visible_alias = "promote", after_help = help::STOP_HELP)]
-    Stop(StopArgs),
+    Stop(FailoverArgs),
     /// Make the standby active in a planned move, without data loss
     ///
     /// Checks both clusters, waits for writes to stop or sets a write fence (--fence), mirrors the
@@ -455,7 +455,7 @@ mod tests {
             let (Command::Failover(args) | Command::Stop(args)) = line.command else {
                 panic!("{verb}");
             };
-            assert_eq!(args.flags.wait_limit, Some(DEFAULT_STOP_WAIT));
+            assert_eq!(args.flags.wait_limit, Some(DEFAULT_FAILOVER_WAIT));
         }
     }
 

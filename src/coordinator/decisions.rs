@@ -13,14 +13,15 @@ use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::quotas::QuotaValue;
 use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::shard::{
-    Command, EpochChange, FenceChange, Refusal, Selected, StopFacts, StopOptions, SwitchRefusal,
-    UnmirroredChange,
+    Command, EpochChange, FailoverFacts, FenceChange, Refusal, Selected, StopOptions,
+    SwitchRefusal, UnmirroredChange,
 };
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::beginning::Beginning;
 use truemirror_domain::state_topic::commands::Commands;
 use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::state_topic::early_rescue::{EarlyRescue, EarlyRescues};
+use truemirror_domain::state_topic::failover::FailoverResult;
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::{
     GroupKey, GroupRecords, GroupValue, OffsetsByPartition,
@@ -32,7 +33,6 @@ use truemirror_domain::state_topic::permit::RepairPermit;
 use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::source_watch::SourceWatch;
-use truemirror_domain::state_topic::stop::StopResult;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_domain::state_topic::unmirrored::{KeptCopy, Unmirrored};
 use truemirror_domain::state_topic::values::{Addition, MirrorValue, TopicValue};
@@ -239,16 +239,16 @@ decisions! {
     }
 
     /// Like `stop_topics`, for an operator's command. Also writes the note that tracks each stop.
-    /// See `Draft::stop_noted_topics`.
-    fn stop_noted_topics(
+    /// See `Draft::fail_over_topics`.
+    fn fail_over_topics(
         draft,
         mirror: Arc<str>,
         topics: Vec<(Arc<str>, Option<Addition>)>,
         options: StopOptions,
         command: Option<Command>,
-        facts: StopFacts
+        facts: FailoverFacts
     ) -> Vec<Result<(), Refusal>> {
-        draft.stop_noted_topics(mirror, &topics, options, command.as_ref(), &facts)
+        draft.fail_over_topics(mirror, &topics, options, command.as_ref(), &facts)
     }
 
     /// Tells the running stops of these topics not to wait for the source any longer. See
@@ -259,14 +259,14 @@ decisions! {
         }
     }
 
-    /// Records the result of each topic's stop. See `Draft::record_stop_result`.
-    fn record_stop_results(
+    /// Records the result of each topic's failover. See `Draft::record_failover_result`.
+    fn record_failover_results(
         draft,
         mirror: &Arc<str>,
-        results: BTreeMap<Arc<str>, StopResult>
+        results: BTreeMap<Arc<str>, FailoverResult>
     ) -> () {
         for (topic, result) in results {
-            draft.record_stop_result(mirror, &topic, result);
+            draft.record_failover_result(mirror, &topic, result);
         }
     }
 

@@ -1,14 +1,14 @@
 //! Looks up the progress of stops in the state topic. Each stopped topic has a state record
-//! (`StopNote`) that eventually gets the result, and each of its partitions becomes STOPPED.
+//! (`FailoverNote`) that eventually gets the result, and each of its partitions becomes STOPPED.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use truemirror_domain::state_topic::failover::FailoverNote;
 use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::stop::StopNote;
 use truemirror_domain::state_topic::values::MirrorPartition;
 
 use super::model::ReadModel;
@@ -19,12 +19,12 @@ const LONGEST_DEFERRAL: Duration = Duration::from_secs(5);
 const DEFERRAL_POLL: Duration = Duration::from_millis(100);
 
 /// The facts that decide how long a stop waits to copy the last records from the source. Both are
-/// false if the topic has no `StopNote`.
+/// false if the topic has no `FailoverNote`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SourceWait {
     /// The source has responded during the stop.
     pub has_answered: bool,
-    /// See [`StopNote::is_abandoned`].
+    /// See [`FailoverNote::is_abandoned`].
     pub is_abandoned: bool,
 }
 
@@ -35,13 +35,13 @@ impl ReadModel {
         self.note_values::<kinds::EpochsNotRaised>(mirror)
     }
 
-    /// Returns the `StopNote` of each stopped topic.
-    pub fn stop_notes(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, StopNote> {
+    /// Returns the `FailoverNote` of each stopped topic.
+    pub fn failover_notes(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, FailoverNote> {
         self.pick_stops(mirror, Note::value::<kinds::Stop>)
     }
 
     /// The topics whose stop has no result yet.
-    pub fn running_stops(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, StopNote> {
+    pub fn running_failovers(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, FailoverNote> {
         self.pick_stops(mirror, |note| {
             note.value::<kinds::Stop>()
                 .filter(|stop| stop.result.is_none())
@@ -86,12 +86,12 @@ impl ReadModel {
     fn pick_stops(
         &self,
         mirror: &Arc<str>,
-        pick: fn(&Note) -> Option<&StopNote>,
-    ) -> BTreeMap<Arc<str>, StopNote> {
+        pick: fn(&Note) -> Option<&FailoverNote>,
+    ) -> BTreeMap<Arc<str>, FailoverNote> {
         let mut stops = self.pick_notes(NoteKind::Stop, mirror, pick);
 
-        // An older version restarts mirroring of a topic without removing its `StopNote`. So ignore
-        // the notes of topics that are mirrored again.
+        // An older version restarts mirroring of a topic without removing its `FailoverNote`. So
+        // ignore the notes of topics that are mirrored again.
         stops.retain(|topic, _| {
             let record = self.topic(mirror, topic);
             record.is_none_or(|record| record.desired == DesiredState::Stopped)

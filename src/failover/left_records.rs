@@ -1,6 +1,6 @@
 //! Counts the records that exist only on the source after the stop of a topic. The owner of each
 //! partition reports at which offset it stopped. If the source is reachable, this file reads the
-//! log after that offset to get a more precise count. `stop_results` stores the result.
+//! log after that offset to get a more precise count. `results` stores it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use futures::{StreamExt, stream};
 use tokio::time::{Instant, timeout, timeout_at};
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::failback::snapshot::Direction;
-use truemirror_domain::failover::stop_result::SourceTail;
+use truemirror_domain::failover::result::SourceTail;
+use truemirror_domain::state_topic::failover::{Ending, FailoverNote, StoppedPartition};
 use truemirror_domain::state_topic::notes::NoteKind;
-use truemirror_domain::state_topic::stop::{Ending, StopNote, StoppedPartition};
 use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::logs::{SourceOffsets, read_copies, read_originals};
@@ -43,7 +43,7 @@ impl LeftRecords<'_> {
     /// that were never mirrored.
     pub(crate) async fn count_at_source(
         &self,
-        stops: &BTreeMap<Arc<str>, StopNote>,
+        stops: &BTreeMap<Arc<str>, FailoverNote>,
         listing: &Metadata,
         stopped: &mut Stopped,
     ) {

@@ -9,7 +9,7 @@ mod left_records;
 pub mod listing;
 pub mod producer_ids;
 pub mod removals;
+pub mod results;
 pub mod source_watch;
-pub mod stop_results;
 pub mod switch;
 pub mod write_fence;

@@ -34,6 +34,7 @@ pub mod active;
 pub mod applications;
 mod depth;
 mod facts;
+mod failover_verdict;
 pub mod finish;
 mod inspector;
 pub mod loss;
@@ -41,18 +42,17 @@ mod move_notes;
 mod read;
 mod rules;
 mod selected;
-mod stop_verdict;
 mod verdict;
 
 pub use self::depth::Depth;
 pub use self::facts::situation::Measured;
+pub use self::failover_verdict::{FailoverVerdict, SourceContact};
 pub use self::inspector::Inspector;
 pub use self::rules::sites::processes::{
     blocked_command, blocked_stop, cut_off_process, stopped_process,
 };
 pub use self::rules::topics::slow_partitions::growing_lag;
 pub use self::selected::SwitchVerdict;
-pub use self::stop_verdict::{SourceContact, StopVerdict};
 pub use self::verdict::{
     ClusterState, CommandKind, Finding, LastCommand, LossReport, PartitionCounts, Process, Report,
     Severity, Verdict,

@@ -79,7 +79,7 @@ impl Service for MirrorService {
         &self,
         request: StopMirrorTopicsRequest,
     ) -> StopMirrorTopicsResponse {
-        self.stop_or_switch(request).await
+        self.fail_over_or_switch(request).await
     }
 
     async fn begin_switch(&self, request: BeginSwitchRequest) -> BeginSwitchResponse {

@@ -10,9 +10,9 @@ use std::time::Duration;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::shard::{PartitionWrite, Refusal};
+use truemirror_domain::state_topic::failover::FailoverNote;
 use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::stop::StopNote;
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::state_topic::values::{DataLoss, MirrorPartition, PartitionValue};
 use truemirror_domain::topics::rescue::is_rescue_topic;
@@ -201,7 +201,7 @@ impl MirrorService {
         let may_be_missing_records = stop
             .as_ref()
             .and_then(Note::value::<kinds::Stop>)
-            .is_some_and(StopNote::may_be_missing_records);
+            .is_some_and(FailoverNote::may_be_missing_records);
 
         (is_rescue_topic(topic) || has_noted_finding || is_incomplete || may_be_missing_records)
             .then_some(TopicRemark::AcknowledgesFinding)

@@ -139,7 +139,7 @@ pub struct ResumeArgs {
     pub removal: RemovalFlags,
 }
 
-const STOP_TIMEOUT_HELP: &str =
+const FAILOVER_TIMEOUT_HELP: &str =
     "Timeout for a response, and for --wait [default: 35s for a response, 4m for --wait]";
 
 /// Limits on the loss of a failover, for schedulers.
@@ -164,21 +164,21 @@ impl LimitArgs {
 
 /// Arguments of `failover` and `stop`.
 #[derive(Debug, Args)]
-#[command(mut_arg("timeout", |arg| arg.hide_default_value(true).help(STOP_TIMEOUT_HELP)))]
-pub struct StopArgs {
+#[command(mut_arg("timeout", |arg| arg.hide_default_value(true).help(FAILOVER_TIMEOUT_HELP)))]
+pub struct FailoverArgs {
     #[command(flatten)]
     pub route: RouteArgs,
     #[command(flatten)]
     pub mirror: MirrorArgs,
     #[command(flatten)]
-    pub flags: StopFlags,
+    pub flags: FailoverFlags,
     #[command(flatten)]
     pub direction: DirectionArgs,
 }
 
-/// Which topics `stop` stops, and how.
+/// Which topics a failover stops, and how.
 #[derive(Debug, Args)]
-pub struct StopFlags {
+pub struct FailoverFlags {
     #[command(flatten)]
     pub change: ChangeFlags,
     /// Do not ask for confirmation

@@ -1,4 +1,4 @@
-//! The shared part of `start`, `pause`, `resume`, `stop` and `recover`: resolves the selected
+//! The shared part of `start`, `pause`, `resume`, `failover` and `recover`: resolves the selected
 //! topics, sends the request to a running truemirror process, and prints the result for each topic.
 //! That process, the server, decides whether the change is allowed.
 
@@ -37,7 +37,7 @@ pub(super) enum Change {
     Start,
     Pause,
     Resume,
-    Stop,
+    Failover,
     Recover,
 }
 
@@ -54,7 +54,7 @@ impl Change {
             Self::Start => true,
             Self::Pause => desired == DesiredState::Mirroring,
             Self::Resume => desired == DesiredState::Paused,
-            Self::Stop => desired != DesiredState::Stopped,
+            Self::Failover => desired != DesiredState::Stopped,
             Self::Recover => {
                 let mut states = topic.partitions.iter().map(state_of);
                 topic.records_after_stop > 0 || states.any(|state| state == PartitionState::Failed)
@@ -68,7 +68,7 @@ impl Change {
             Self::Start => "starting",
             Self::Pause => "pausing",
             Self::Resume => "resuming",
-            Self::Stop => "stopping",
+            Self::Failover => "stopping",
             Self::Recover => "retrying",
         }
     }
@@ -78,7 +78,7 @@ impl Change {
             Self::Start => "would start mirroring",
             Self::Pause => "would pause mirroring",
             Self::Resume => "would resume mirroring",
-            Self::Stop => "would stop mirroring",
+            Self::Failover => "would stop mirroring",
             Self::Recover => "would be retried",
         }
     }
@@ -123,7 +123,7 @@ pub(super) struct TopicCommand<'a> {
     pub(super) selection: Selection,
     /// The patterns of `--exclude`. Only `start` has them.
     pub(super) exclude: &'a [String],
-    /// Only `stop` can raise leader epochs.
+    /// Only `failover` can raise leader epochs.
     pub(super) raise_epochs: bool,
     pub(super) output: Output,
 }
@@ -167,7 +167,7 @@ impl<'a> TopicCommand<'a> {
     /// The names that the request of a stop must carry. Those of a large cluster would not fit into
     /// it, so it leaves out the topics that the server finds by the patterns. A FAILED topic may have
     /// no state record, and the server reports that only for a name.
-    pub(super) fn names_to_stop(
+    pub(super) fn names_to_fail_over(
         &self,
         resolved: &Resolved,
         described: Option<&DescribedMirror>,
@@ -211,8 +211,8 @@ impl<'a> TopicCommand<'a> {
         self.send_request(names, dry_run, CURRENT_STATE).await
     }
 
-    /// Sends the request for the topics `names`. The requests of `start` and `stop` also carry the
-    /// topic patterns of the command line.
+    /// Sends the request for the topics `names`. The requests of `start` and `failover` also carry
+    /// the topic patterns of the command line.
     async fn send_request(
         &self,
         names: &[Arc<str>],
@@ -263,7 +263,7 @@ impl<'a> TopicCommand<'a> {
                 topics,
                 state_validation_offset
             }),
-            Change::Stop => call!(StopMirrorTopicsRequest {
+            Change::Failover => call!(StopMirrorTopicsRequest {
                 mirror_name,
                 dry_run,
                 topics,
@@ -329,7 +329,7 @@ impl<'a> TopicCommand<'a> {
         }
         if self.dry_run {
             text.push_str(" (dry run, nothing was changed)");
-        } else if accepted > 0 && self.change == Change::Stop {
+        } else if accepted > 0 && self.change == Change::Failover {
             text.push_str("; the topics are writable once truemirror describe shows STOPPED");
         }
 
@@ -448,7 +448,7 @@ mod tests {
                         .into(),
                     ..DescribedMirrorTopic::default()
                 };
-                let found = [Change::Pause, Change::Resume, Change::Stop]
+                let found = [Change::Pause, Change::Resume, Change::Failover]
                     .map(|change| change.applies_to(&topic));
                 assert_eq!(found, applies, "{desired} {state}");
                 assert_eq!(Change::Recover.applies_to(&topic), state == Failed);

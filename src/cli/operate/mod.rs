@@ -26,16 +26,17 @@ use truemirror_wire::mirror_rpc::{
 };
 
 pub use self::arguments::{
-    ChangeFlags, DeleteArgs, DescribeArgs, DescribeFlags, DirectionArgs, FinishArgs, FinishFlags,
-    LimitArgs, ListArgs, MirrorArgs, PauseArgs, RemovalFlags, ResumeArgs, RouteArgs, StartArgs,
-    StatusArgs, StopArgs, StopFlags, SwitchArgs, SwitchFlags, topic_pattern,
+    ChangeFlags, DeleteArgs, DescribeArgs, DescribeFlags, DirectionArgs, FailoverArgs,
+    FailoverFlags, FinishArgs, FinishFlags, LimitArgs, ListArgs, MirrorArgs, PauseArgs,
+    RemovalFlags, ResumeArgs, RouteArgs, StartArgs, StatusArgs, SwitchArgs, SwitchFlags,
+    topic_pattern,
 };
 use self::change::{Change, TopicCommand};
 pub use self::connection::invocation::Invocation;
 use self::connection::members::gather;
 pub use self::connection::server::{OperateError, ServerArgs, duration};
 use self::connection::server::{Server, ensure_accepted};
-pub use self::failover::stop;
+pub use self::failover::fail_over;
 pub use self::inspect::describe::describe;
 use self::output::console::print;
 pub use self::output::summary::{CommandSummary, Outcome};

@@ -22,12 +22,12 @@ use truemirror_domain::failback::snapshot::{
 use truemirror_domain::shard::Command;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::commands::{PromotionCause, Scope};
+use truemirror_domain::state_topic::failover::FailoverNote;
 use truemirror_domain::state_topic::failover_point::{FailoverPoint, OldCluster};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{NoteKind, kinds};
 use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::state_topic::stop::StopNote;
 use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::status::PairStatus;
@@ -473,7 +473,7 @@ impl Pairing {
             .cloned()
     }
 
-    fn their_stop(&self, topic: &Arc<str>) -> Option<StopNote> {
+    fn their_stop(&self, topic: &Arc<str>) -> Option<FailoverNote> {
         let key = NoteKind::Stop.of(&self.names.pair, topic);
         self.upstream
             .model()?

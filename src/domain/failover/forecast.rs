@@ -29,14 +29,14 @@ pub struct Forecast {
 /// The estimated time until all mirrored topics are writable, if the source dies just as a failover
 /// starts and the destination is healthy. Silence before the failover shortens it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StopTime {
+pub struct FailoverTime {
     /// If the source's hosts reject connections.
     pub refused: Duration,
     /// If the source does not respond at all.
     pub silent: Duration,
 }
 
-impl StopTime {
+impl FailoverTime {
     /// Adds up the timeouts for which a failover waits for the source, and the time for the work
     /// itself. The latter is a fixed allowance, not a measurement of this destination.
     pub fn of(partitions: usize, long_poll: Duration) -> Self {

@@ -12,7 +12,7 @@ pub mod observation;
 pub mod outside_positions;
 pub mod permissions;
 pub mod producer_ids;
+pub mod result;
 pub mod source_liveness;
-pub mod stop_result;
 pub mod switch;
 pub mod waiting_consumers;

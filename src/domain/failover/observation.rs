@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::append::unconfirmed::UnconfirmedOffsets;
-use crate::state_topic::stop::StoppedPartition;
+use crate::state_topic::failover::StoppedPartition;
 use crate::types::TopicPartition;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! A failover approves the removal of the unmirrored records that the old cluster had at a certain
-//! point. This file describes that point. It is stored apart from the [`StopNote`], because an
+//! point. This file describes that point. It is stored apart from the [`FailoverNote`], because an
 //! operator who acknowledges the missing records removes that note.
 
+use super::failover::FailoverNote;
 use super::log_offsets::LogOffsets;
-use super::stop::StopNote;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FailoverPoint {
@@ -26,7 +26,7 @@ pub enum OldCluster {
 
 impl OldCluster {
     /// Combines both notes of a failover. Either can be missing.
-    pub fn of(point: Option<&FailoverPoint>, stop: Option<&StopNote>) -> Self {
+    pub fn of(point: Option<&FailoverPoint>, stop: Option<&FailoverNote>) -> Self {
         let stored = point.map(|point| point.old_cluster.clone());
         match (stored.unwrap_or_default(), stop) {
             (responded @ Self::Responded(_), _) => responded,
@@ -83,9 +83,9 @@ mod tests {
                 time_ms: None,
                 old_cluster: stored,
             };
-            let stop = has_answered.map(|source_has_answered| StopNote {
+            let stop = has_answered.map(|source_has_answered| FailoverNote {
                 source_has_answered,
-                ..StopNote::default()
+                ..FailoverNote::default()
             });
 
             let mut log_ends = ends(1, &current);

@@ -10,6 +10,7 @@ use super::compaction::Compaction;
 use super::config_mismatch::ConfigMismatch;
 use super::differences::NotedDifferences;
 use super::early_rescue::EarlyRescue;
+use super::failover::FailoverNote;
 use super::failover_point::FailoverPoint;
 use super::group_records::OffsetsByPartition;
 use super::late_start::{LateStart, Start};
@@ -21,7 +22,6 @@ use super::retention::Retention;
 use super::selection::SelectionNote;
 use super::short_id::ShortId;
 use super::size_limit::RaisedRetention;
-use super::stop::StopNote;
 use super::unmirrored::{KeptCopy, LeftFence, OldRecords, Unmirrored, Wipe};
 use crate::access::quotas::QuotaValue;
 use crate::side::Side;
@@ -65,7 +65,7 @@ notes! {
     Compacted(Compaction) = 60, BeyondMirror;
     /// Describes the last stop of the topic. Stays until mirroring starts again, or until an
     /// operator acknowledges the records that were not mirrored.
-    Stop(StopNote) = 70, UntilStart;
+    Stop(FailoverNote) = 70, UntilStart;
     /// The topics that this mirror selects, for the site of the reverse mirror to read. The key has
     /// no topic.
     Selection(SelectionNote) = 71, UntilTopicEnds;

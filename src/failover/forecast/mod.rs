@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use truemirror_config::NameFilter;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::failover::forecast::{Count, Forecast, Repeat, StopTime, Uncopied};
+use truemirror_domain::failover::forecast::{Count, FailoverTime, Forecast, Repeat, Uncopied};
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -52,8 +52,8 @@ impl Forecaster {
     }
 
     /// Estimates how long a failover would take to make all topics writable. Sends no request.
-    pub fn stop_time(&self) -> StopTime {
-        StopTime::of(self.partitions(BTreeMap::new()).len(), self.long_poll)
+    pub fn failover_time(&self) -> FailoverTime {
+        FailoverTime::of(self.partitions(BTreeMap::new()).len(), self.long_poll)
     }
 
     /// Reads both clusters, and returns the forecast. Takes less than 30 s, even if a cluster is

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::warn;
 use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 use truemirror_domain::partition::{GiveUpReason, SourceEnds};
-use truemirror_domain::state_topic::stop::{Ending, StoppedPartition};
+use truemirror_domain::state_topic::failover::{Ending, StoppedPartition};
 use truemirror_domain::types::TopicPartition;
 
 /// What log messages show in place of a count that truemirror does not know.

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! An unproven bound is unknown, and never satisfies a limit. After a failover,
-//! `failover::stop_results` records each partition's loss, from the owners' reports
+//! `failover::results` records each partition's loss, from the owners' reports
 //! (`mirror/partition/missing_records.rs`) and a read of the source.
 
 mod tail;

@@ -14,10 +14,10 @@ use truemirror_domain::types::TopicPartition;
 
 use crate::configs_record::MismatchesFields;
 use crate::error_code::ErrorCode;
-use crate::schema::{wire_api, wire_struct};
-use crate::stop_record::{
+use crate::failover_record::{
     StopFields, StoppedPartitionFields, UnconfirmedFields, age_from_millis, age_to_millis,
 };
+use crate::schema::{wire_api, wire_struct};
 use crate::switch_record::{SwitchOptionsFields, SwitchResult};
 
 wire_api! {

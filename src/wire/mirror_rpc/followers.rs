@@ -5,8 +5,8 @@ use std::sync::Arc;
 use truemirror_domain::failback::polls::{Progress, SeenPoll, SitePolls};
 
 use crate::error_code::ErrorCode;
+use crate::failover_record::{age_from_millis, age_to_millis};
 use crate::schema::{wire_api, wire_struct};
-use crate::stop_record::{age_from_millis, age_to_millis};
 
 const UNSTATED: i8 = 0;
 const SPLIT: i8 = 1;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
 use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::state_topic::early_rescue::EarlyRescue;
+use truemirror_domain::state_topic::failover::FailoverNote;
 use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::selection::SelectionNote;
-use truemirror_domain::state_topic::stop::StopNote;
 use truemirror_domain::state_topic::unmirrored::{
     KeptCopy, LeftFence, OldRecords, Unmirrored, Wipe,
 };
@@ -15,12 +15,12 @@ use truemirror_domain::state_topic::unmirrored::{
 use super::numbers::Packed;
 use crate::configs_record::{MismatchesFields, RetentionFields};
 use crate::differences_record::DifferencesFields;
+use crate::failover_record::StopFields;
 use crate::group_record::{InheritedFields, from_fields, to_fields};
 use crate::rescue_record::EarlyRescueFields;
 use crate::schema::Field;
 use crate::selection_record::SelectionFields;
 use crate::shared_address_record::{EpochsNotRaisedFields, ReadFenceFields};
-use crate::stop_record::StopFields;
 use crate::unmirrored_record::{
     FenceFields, KeptCopyFields, OldRecordsFields, UnmirroredFields, WipedFields,
 };
@@ -65,7 +65,7 @@ macro_rules! stored_as {
 }
 
 stored_as! {
-    StopNote => StopFields,
+    FailoverNote => StopFields,
     SelectionNote => SelectionFields,
     NotedDifferences => DifferencesFields,
     Retention => RetentionFields,

@@ -9,6 +9,9 @@ use truemirror_domain::state_topic::beginning::OldEnds;
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
 use truemirror_domain::state_topic::early_rescue::{EarlyRescue, Fate};
+use truemirror_domain::state_topic::failover::{
+    Ending, FailoverNote, FailoverResult, SourceAtEnd, StoppedPartition,
+};
 use truemirror_domain::state_topic::failover_point::{FailoverPoint, OldCluster};
 use truemirror_domain::state_topic::late_start::{LateStart, Start};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
@@ -17,9 +20,6 @@ use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::selection::SelectionNote;
 use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::size_limit::{RaisedLimit, RaisedRetention, SuspendedLimit};
-use truemirror_domain::state_topic::stop::{
-    Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition,
-};
 use truemirror_domain::types::TopicId;
 
 use super::numbers::Numbers;
@@ -150,7 +150,7 @@ fn failover(old_cluster: OldCluster) -> Note {
 
 /// Notes about stopping a topic: a stop in progress, a result without partitions, and a result
 /// with known and unknown numbers.
-fn stops() -> [StopNote; 3] {
+fn stops() -> [FailoverNote; 3] {
     let counted = StoppedPartition {
         source_end_offset: Some(9),
         decided_end: Some(8),
@@ -161,7 +161,7 @@ fn stops() -> [StopNote; 3] {
         age: Some(Duration::from_millis(1_500)),
         ..StoppedPartition::at(5, Ending::Halted)
     };
-    let result = StopResult {
+    let result = FailoverResult {
         source: SourceAtEnd::Blocked,
         omits_incomplete_partitions: true,
         refresh_interval: Duration::from_secs(30),
@@ -171,7 +171,7 @@ fn stops() -> [StopNote; 3] {
         ]
         .into(),
     };
-    [None, Some(StopResult::default()), Some(result)].map(|result| StopNote {
+    [None, Some(FailoverResult::default()), Some(result)].map(|result| FailoverNote {
         source_has_answered: result.is_some(),
         is_abandoned: result.is_none(),
         is_uncopied: result.is_none(),

@@ -1,4 +1,4 @@
-//! Fetches a mirror's verdict before a `switch` or a failover (`stop`). Also formats its findings,
+//! Fetches a mirror's verdict before a `switch` or a `failover`. Also formats its findings,
 //! each with a remedy. The running truemirror process evaluates the clusters; this file does not.
 
 use std::time::Duration;
@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use truemirror_domain::failover::source_liveness::VERDICT_WAIT;
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::{
-    Depth, Finding, Report, Severity, SourceContact, StopVerdict, SwitchVerdict,
+    Depth, FailoverVerdict, Finding, Report, Severity, SourceContact, SwitchVerdict,
 };
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
@@ -19,7 +19,7 @@ use super::server::{OperateError, Server, ServerArgs};
 pub(crate) const CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After this time, a failover proceeds without the verdict.
-const STOP_VERDICT_TIMEOUT: Duration = VERDICT_WAIT.saturating_mul(2);
+const FAILOVER_VERDICT_TIMEOUT: Duration = VERDICT_WAIT.saturating_mul(2);
 
 /// The pause before asking again while a process is still loading the state topic.
 const LOADING_PAUSE: Duration = Duration::from_millis(250);
@@ -72,22 +72,22 @@ pub(crate) enum VerdictUrgency {
     Thorough,
 }
 
-pub(crate) async fn request_stop_verdict(
+pub(crate) async fn request_failover_verdict(
     args: &ServerArgs,
     mirror: &str,
     selection: &Selection,
     urgency: VerdictUrgency,
-) -> StopVerdict {
+) -> FailoverVerdict {
     let (request, timeout) = match urgency {
         VerdictUrgency::Urgent => {
             let request = DescribeReadinessRequest {
                 is_urgent: true,
                 ..Depth::Findings.request(Some(mirror), VERDICT_WAIT)
             };
-            (request, STOP_VERDICT_TIMEOUT)
+            (request, FAILOVER_VERDICT_TIMEOUT)
         }
         VerdictUrgency::Thorough => {
-            let request = Depth::Findings.request(Some(mirror), STOP_VERDICT_TIMEOUT);
+            let request = Depth::Findings.request(Some(mirror), FAILOVER_VERDICT_TIMEOUT);
             (request, 3 * CLUSTER_TIMEOUT)
         }
     };
@@ -97,7 +97,7 @@ pub(crate) async fn request_stop_verdict(
         Ok(report) => {
             let is_named = |topic: &str| selection.name_set.contains(topic);
             let mut verdict =
-                StopVerdict::of(report, mirror, |topic| selection.contains(topic), is_named);
+                FailoverVerdict::of(report, mirror, |topic| selection.contains(topic), is_named);
 
             // The finding about subscribers can be a minute old, and the operator may have stopped
             // them since. The server reads the groups again for the topics that a failover names.
@@ -113,9 +113,9 @@ pub(crate) async fn request_stop_verdict(
             error @ (OperateError::Unreachable { .. }
             | OperateError::NoCredentials(_)
             | OperateError::Config(_)),
-        ) => StopVerdict {
+        ) => FailoverVerdict {
             uncertainty: Some(error.first_line()),
-            ..StopVerdict::default()
+            ..FailoverVerdict::default()
         },
         Err(error) => {
             let text = format!(
@@ -123,7 +123,7 @@ pub(crate) async fn request_stop_verdict(
                 error.first_line()
             );
             let remedy = "check them afterwards: truemirror status";
-            StopVerdict {
+            FailoverVerdict {
                 losses: vec![Finding::new(
                     Severity::Note,
                     Code::NotChecked,
@@ -131,7 +131,7 @@ pub(crate) async fn request_stop_verdict(
                     remedy,
                 )],
                 uncertainty: Some(text),
-                ..StopVerdict::default()
+                ..FailoverVerdict::default()
             }
         }
     }

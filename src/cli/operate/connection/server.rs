@@ -183,7 +183,7 @@ pub enum OperateError {
     /// The file of --command-config has errors.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
-    /// `stop` or `switch` without a terminal and without `--yes`.
+    /// `failover` or `switch` without a terminal and without `--yes`.
     #[error(
         "Nothing was changed: cannot ask for confirmation without a terminal. To proceed, add --yes"
     )]

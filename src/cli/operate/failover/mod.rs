@@ -15,7 +15,7 @@ use std::sync::Arc;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_readiness::StopVerdict;
+use truemirror_readiness::FailoverVerdict;
 use truemirror_terminal::output::{abridged, counted, to_json};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{AbandonSourceRequest, TopicRemark};
@@ -23,7 +23,7 @@ use truemirror_wire::mirror_rpc::{AbandonSourceRequest, TopicRemark};
 use self::outside_positions::SignSearch;
 use self::preview::{Approved, Preview};
 use self::result::{Results, dead_source_warning};
-use super::arguments::StopFlags;
+use super::arguments::FailoverFlags;
 use super::change::{Change, ChangeResponse, TopicCommand};
 use super::connection::findings;
 use super::connection::findings::VerdictUrgency;
@@ -43,9 +43,9 @@ const CHECKLIST: &str = "To avoid skipping records, follow the steps in \
 const LEFT_BEHIND: &str =
     "WARNING: the failover leaves records or topics behind. To see them, run: truemirror status\n";
 
-/// The response of the server to a stop.
+/// The response of the server to a failover.
 #[derive(Default)]
-struct Stopping {
+struct Accepted {
     all_accepted: bool,
     /// The topics that are stopping or stopped, including those stopped by earlier commands.
     topics: Vec<Arc<str>>,
@@ -57,7 +57,7 @@ struct Stopping {
     is_needless: bool,
 }
 
-impl Stopping {
+impl Accepted {
     /// Warns if the source was unreachable. Only used when the server has stored no result of the
     /// failover, because printing such a result includes the same warning.
     fn warn_if_source_unreachable(&self, names: BySide<&str>) -> Result<(), OperateError> {
@@ -80,11 +80,11 @@ struct End {
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn stop(target: &Target, flags: &StopFlags) -> Result<u8, OperateError> {
+pub async fn fail_over(target: &Target, flags: &FailoverFlags) -> Result<u8, OperateError> {
     let command = TopicCommand {
         raise_epochs: flags.raise_epochs,
         output: Output::from_json_flag(flags.json),
-        ..TopicCommand::new(Change::Stop, target, &flags.change)
+        ..TopicCommand::new(Change::Failover, target, &flags.change)
     };
 
     // Some applications store their position outside Kafka, as in a Flink checkpoint, and need a
@@ -93,16 +93,16 @@ pub async fn stop(target: &Target, flags: &StopFlags) -> Result<u8, OperateError
     let search = SignSearch::default();
     tokio::select! {
         biased;
-        exit_code = Box::pin(stop_and_report(&command, flags, &search)) => exit_code,
+        exit_code = Box::pin(fail_over_and_report(&command, flags, &search)) => exit_code,
         never = Box::pin(search.run(command.server, command.mirror)), if !command.dry_run => {
             match never {}
         }
     }
 }
 
-async fn stop_and_report(
+async fn fail_over_and_report(
     command: &TopicCommand<'_>,
-    flags: &StopFlags,
+    flags: &FailoverFlags,
     search: &SignSearch,
 ) -> Result<u8, OperateError> {
     let urgency = if flags.limits.has_limit() {
@@ -123,7 +123,7 @@ async fn stop_and_report(
     let approved = Box::pin(preview.approve(consent)).await;
     let approved = approved.map_err(|error| consent.refusal(error))?;
 
-    let stopping = command.stop(approved, &verdict).await?;
+    let stopping = command.fail_over(approved, &verdict).await?;
     if flags.abandon_source {
         command.abandon_source(&stopping.topics).await?;
     }
@@ -162,8 +162,8 @@ async fn stop_and_report(
 }
 
 impl TopicCommand<'_> {
-    async fn request_verdict(&self, urgency: VerdictUrgency) -> StopVerdict {
-        Box::pin(findings::request_stop_verdict(
+    async fn request_verdict(&self, urgency: VerdictUrgency) -> FailoverVerdict {
+        Box::pin(findings::request_failover_verdict(
             self.server,
             self.mirror,
             &self.selection,
@@ -175,14 +175,14 @@ impl TopicCommand<'_> {
     /// The dry run. Returns the exit code.
     async fn run_dry_run(
         &self,
-        flags: &StopFlags,
-        verdict: &StopVerdict,
+        flags: &FailoverFlags,
+        verdict: &FailoverVerdict,
     ) -> Result<u8, OperateError> {
         let (resolved, described) = self.resolve().await?;
-        let names = self.names_to_stop(&resolved, described.as_ref());
+        let names = self.names_to_fail_over(&resolved, described.as_ref());
         let response = self.send(&names).await?;
         let outcome = self.outcome_of(response, &resolved)?;
-        if !self.print_stop(&outcome)? || !self.confirms_epochs(&outcome)? {
+        if !self.print_failover(&outcome)? || !self.confirms_epochs(&outcome)? {
             return Ok(exit::FAILED);
         }
 
@@ -194,18 +194,18 @@ impl TopicCommand<'_> {
         Ok(exit::DONE)
     }
 
-    async fn stop(
+    async fn fail_over(
         &self,
         approved: Approved,
-        verdict: &StopVerdict,
-    ) -> Result<Stopping, OperateError> {
+        verdict: &FailoverVerdict,
+    ) -> Result<Accepted, OperateError> {
         let Approved {
             resolved,
             described,
             is_needless,
             awaits_source,
         } = approved;
-        let names = self.names_to_stop(&resolved, described.as_ref());
+        let names = self.names_to_fail_over(&resolved, described.as_ref());
         let response = if awaits_source {
             self.send_with_source_reachable(&names).await?
         } else {
@@ -227,10 +227,10 @@ impl TopicCommand<'_> {
             }
             true
         } else {
-            self.print_stop(&outcome)?
+            self.print_failover(&outcome)?
         };
         if !self.confirms_epochs(&outcome)? {
-            return Ok(Stopping::default());
+            return Ok(Accepted::default());
         }
 
         outcome.topics.retain(|topic| topic.error_code.is_none());
@@ -244,7 +244,7 @@ impl TopicCommand<'_> {
             .collect();
         let is_source_unreachable = described.is_some_and(|mirror| !mirror.source_reachable);
 
-        Ok(Stopping {
+        Ok(Accepted {
             all_accepted,
             is_needless,
             was_source_unreachable: is_source_unreachable && !accepted.is_empty(),
@@ -272,7 +272,7 @@ impl TopicCommand<'_> {
 
     /// Prints the outcome, and returns true if no topic was rejected. For a pair, the output says
     /// "failing over" instead of "stopping".
-    fn print_stop(&self, outcome: &ChangeResponse) -> Result<bool, OperateError> {
+    fn print_failover(&self, outcome: &ChangeResponse) -> Result<bool, OperateError> {
         if outcome.is_empty() {
             return Ok(true);
         }
@@ -365,7 +365,7 @@ impl TopicCommand<'_> {
     }
 
     /// The command line that waits for this failover to complete.
-    fn repeat_command(&self, flags: &StopFlags) -> String {
+    fn repeat_command(&self, flags: &FailoverFlags) -> String {
         let command = self.clusters.command("failover", &flags.change.topics);
         // --to implies --wait.
         let wait = if self.clusters.is_named_pair() {
@@ -377,7 +377,7 @@ impl TopicCommand<'_> {
     }
 
     /// The final message of a command that does not wait.
-    fn no_wait_text(&self, flags: &StopFlags) -> String {
+    fn no_wait_text(&self, flags: &FailoverFlags) -> String {
         let BySide {
             source,
             destination,
@@ -395,8 +395,8 @@ impl TopicCommand<'_> {
     /// Waits until the topics are writable, and prints the result.
     async fn wait(
         &self,
-        stopping: &Stopping,
-        flags: &StopFlags,
+        stopping: &Accepted,
+        flags: &FailoverFlags,
         search: &SignSearch,
     ) -> Result<End, OperateError> {
         let clusters = self.clusters;
@@ -456,8 +456,8 @@ impl TopicCommand<'_> {
 
     async fn until_restored(
         &self,
-        stopping: &Stopping,
-        flags: &StopFlags,
+        stopping: &Accepted,
+        flags: &FailoverFlags,
     ) -> Result<bool, OperateError> {
         let topics = &stopping.topics;
         let mut announcement = String::new();

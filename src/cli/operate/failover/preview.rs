@@ -1,5 +1,5 @@
 //! The read-only first half of `truemirror failover`: estimates the data loss, checks it against
-//! `--max-loss` and `--max-lag`, and asks the operator for confirmation. `stop` then sends the
+//! `--max-loss` and `--max-lag`, and asks the operator for confirmation. `fail_over` then sends the
 //! request that makes the topics writable.
 
 use std::collections::BTreeSet;
@@ -10,12 +10,12 @@ use tokio::time::timeout;
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
 use truemirror_readiness::Finding;
-use truemirror_readiness::{SourceContact, StopVerdict};
+use truemirror_readiness::{FailoverVerdict, SourceContact};
 use truemirror_wire::mirror_rpc::DescribedMirror;
 
 use super::forecast::{self, Forecast, ForecastScope, Losses, halted};
 use super::question::FailoverPrompt;
-use crate::operate::arguments::StopFlags;
+use crate::operate::arguments::FailoverFlags;
 use crate::operate::change::TopicCommand;
 use crate::operate::connection::server::OperateError;
 use crate::operate::output::consent::Consent;
@@ -41,8 +41,8 @@ pub(crate) struct Approved {
 
 pub(crate) struct Preview<'p> {
     command: &'p TopicCommand<'p>,
-    flags: &'p StopFlags,
-    verdict: &'p StopVerdict,
+    flags: &'p FailoverFlags,
+    verdict: &'p FailoverVerdict,
     /// The loss forecast, or why the loss is unknown.
     forecast: Result<Forecast, String>,
 }
@@ -50,8 +50,8 @@ pub(crate) struct Preview<'p> {
 impl<'p> Preview<'p> {
     pub(crate) async fn request(
         command: &'p TopicCommand<'p>,
-        flags: &'p StopFlags,
-        verdict: &'p StopVerdict,
+        flags: &'p FailoverFlags,
+        verdict: &'p FailoverVerdict,
     ) -> Self {
         let fetch = async |extent| {
             let fetching =
@@ -150,7 +150,7 @@ impl<'p> Preview<'p> {
         if topics.is_empty() && consent != Consent::Waived && !self.verdict.is_settled {
             // The source may have topics that are not in the mirror's state yet. Only the server
             // can find those, so ask it with a dry run.
-            let names = command.names_to_stop(&resolved, described.as_ref());
+            let names = command.names_to_fail_over(&resolved, described.as_ref());
             let outcome = command.send_dry_run(&names).await?;
             outcome.accepted_count(command.mirror)?;
             let mut found: Vec<_> = outcome.topics.into_iter().map(|topic| topic.name).collect();

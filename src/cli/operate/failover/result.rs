@@ -15,7 +15,9 @@ use truemirror_domain::failover::forecast::Count;
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::config_mismatch::{self, ConfigMismatch};
-use truemirror_domain::state_topic::stop::{Ending, SourceAtEnd, StopResult, StoppedPartition};
+use truemirror_domain::state_topic::failover::{
+    Ending, FailoverResult, SourceAtEnd, StoppedPartition,
+};
 use truemirror_domain::topics::applications::application_of;
 use truemirror_readiness::LossReport;
 use truemirror_terminal::output::counted;
@@ -36,7 +38,7 @@ const NAMED_PARTITIONS: usize = 5;
 /// older version, or once `recover` has acknowledged its missing records.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
-    topics: BTreeMap<Arc<str>, StopResult>,
+    topics: BTreeMap<Arc<str>, FailoverResult>,
     /// Why the result is missing for topics that should have one.
     error: Option<String>,
     /// See [`Self::mark_earlier_results_outdated`].
@@ -170,7 +172,7 @@ impl Results {
     fn loss(&self) -> Loss {
         let is_incomplete = self.error.is_some() || self.topics.is_empty() || self.may_be_outdated;
         let unreported = is_incomplete.then(|| Loss::unknown(Unknown::Unreported));
-        let losses = self.topics.values().map(StopResult::loss);
+        let losses = self.topics.values().map(FailoverResult::loss);
         losses.chain(unreported).sum()
     }
 
@@ -293,7 +295,7 @@ impl Results {
         let owed = self
             .topics
             .values()
-            .map(StopResult::avoidably_missing_records);
+            .map(FailoverResult::avoidably_missing_records);
         let owed = Count::up_to(owed.fold(0, i64::saturating_add));
         (!owed.is_within(max_loss.unwrap_or(0))).then(|| {
             format!(
@@ -415,10 +417,10 @@ mod tests {
     };
 
     fn results(source: SourceAtEnd, partitions: Vec<StoppedPartition>) -> Results {
-        let result = StopResult {
+        let result = FailoverResult {
             source,
             partitions: (0..).zip(partitions).collect(),
-            ..StopResult::default()
+            ..FailoverResult::default()
         };
         Results {
             topics: [("orders".into(), result)].into(),

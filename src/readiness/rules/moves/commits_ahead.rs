@@ -27,7 +27,7 @@ pub(crate) fn commits_ahead(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     // After a switch or failover, the risk remains only if records may have been left on the
     // source, or if the command is still running. Otherwise all output has been mirrored.
     let mut incomplete: BTreeSet<_> = unsettled_results(facts).into_keys().collect();
-    incomplete.extend(facts.states.running_stops(facts.mirror).into_keys());
+    incomplete.extend(facts.states.running_failovers(facts.mirror).into_keys());
 
     let before = before_failover(facts, Vec::from_iter(&noted & &mirrored));
     let after = after_failover(facts, Vec::from_iter(&noted & &incomplete));

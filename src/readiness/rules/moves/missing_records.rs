@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::failover::FailoverResult;
 use truemirror_domain::state_topic::notes::NoteKind;
-use truemirror_domain::state_topic::stop::StopResult;
 
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::last_command::kind_of_move;
@@ -15,7 +15,7 @@ use crate::rules::words::{dismissal, in_words};
 use crate::verdict::{Finding, Severity};
 
 pub(crate) fn running_stop(facts: &MirrorFacts<'_>) -> Option<Finding> {
-    let mut stops = facts.states.running_stops(facts.mirror);
+    let mut stops = facts.states.running_failovers(facts.mirror);
     // A topic that is already writable has a finding of its own.
     for topic in facts.states.awaiting_restore(facts.mirror) {
         stops.remove(&topic);
@@ -46,8 +46,8 @@ pub(crate) fn missing_records_finding(facts: &MirrorFacts<'_>) -> Option<Finding
         return None;
     }
 
-    let loss: Loss = results.values().map(StopResult::loss).sum();
-    let counts = results.values().map(StopResult::open_transactions);
+    let loss: Loss = results.values().map(FailoverResult::loss).sum();
+    let counts = results.values().map(FailoverResult::open_transactions);
     // The source was unreachable during the stop, but may be back by now. So give only the amount,
     // without saying that the source is unreachable.
     let records = if loss.why_unknown() == Some(Unknown::SourceUnresponsive) {
@@ -98,8 +98,8 @@ pub(crate) fn missing_records_finding(facts: &MirrorFacts<'_>) -> Option<Finding
 
 /// Returns the results of the stops that may have left records on the source. A topic is left out
 /// once the mirror in the opposite direction has compared its logs and saved any extra records.
-pub(crate) fn unsettled_results(facts: &MirrorFacts<'_>) -> BTreeMap<Arc<str>, StopResult> {
-    let notes = facts.states.stop_notes(facts.mirror).into_iter();
+pub(crate) fn unsettled_results(facts: &MirrorFacts<'_>) -> BTreeMap<Arc<str>, FailoverResult> {
+    let notes = facts.states.failover_notes(facts.mirror).into_iter();
     let mut results: BTreeMap<_, _> = notes
         .filter_map(|(topic, note)| Some((topic, note.result?)))
         .filter(|(_, result)| result.may_be_missing_records())

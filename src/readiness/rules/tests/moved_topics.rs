@@ -6,10 +6,12 @@ use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 use truemirror_domain::seen::Unread;
 use truemirror_domain::side::Side::{Destination, Source};
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
+use truemirror_domain::state_topic::failover::{
+    Ending, FailoverNote, FailoverResult, StoppedPartition,
+};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::size_limit::{RaisedLimit, RaisedRetention};
-use truemirror_domain::state_topic::stop::{Ending, StopNote, StopResult, StoppedPartition};
 use truemirror_domain::topics::size_limit::RETENTION_BYTES;
 
 use super::scene::{Case, IDS, Scene, assert_cases, reading, status, timed_out};
@@ -41,13 +43,13 @@ fn stop_with_unconfirmed_offsets(scene: &mut Scene) {
         first_offset: 90,
         end_offset: 100,
     });
-    let result = StopResult {
+    let result = FailoverResult {
         partitions: [(0, stopped)].into(),
-        ..StopResult::default()
+        ..FailoverResult::default()
     };
-    scene.note(Note::Stop(StopNote {
+    scene.note(Note::Stop(FailoverNote {
         result: Some(result),
-        ..StopNote::default()
+        ..FailoverNote::default()
     }));
 }
 
@@ -57,7 +59,7 @@ fn each_remaining_action_after_a_switch_or_failover_gets_a_finding() {
         ("nothing", |_| {}, &[]),
         (
             "a running stop",
-            |scene| scene.note(Note::Stop(StopNote::default())),
+            |scene| scene.note(Note::Stop(FailoverNote::default())),
             &["task stop-runs"],
         ),
         (

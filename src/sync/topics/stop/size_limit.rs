@@ -235,7 +235,7 @@ async fn measure(context: &Context, topics: Vec<Arc<str>>) -> Result<TopicMeasur
 
     // Do not ask the source about topics that were stopped without it. It is probably still
     // unreachable, and a failover must not wait for it.
-    let stops = context.states.model().stop_notes(&context.mirror);
+    let stops = context.states.model().failover_notes(&context.mirror);
     let mut with_source = topics.clone();
     with_source.retain(|name| {
         stops

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use truemirror_domain::failover::forecast::{Count, StopTime};
+use truemirror_domain::failover::forecast::{Count, FailoverTime};
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::failover::source_liveness::SILENT;
@@ -13,7 +13,7 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicPartition;
-use truemirror_readiness::{SourceContact, StopVerdict};
+use truemirror_readiness::{FailoverVerdict, SourceContact};
 use truemirror_terminal::output::{counted, plain_table};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::{
@@ -71,7 +71,7 @@ impl Forecast {
     pub(in crate::operate::failover) fn losses(
         &self,
         selection: &Selection,
-        verdict: &StopVerdict,
+        verdict: &FailoverVerdict,
     ) -> Losses<'_> {
         let forecast = self.forecast.as_ref();
         let mut rows = rows(&self.mirror, forecast, &self.observations, |topic| {
@@ -320,7 +320,7 @@ impl Losses<'_> {
         lines.push(format!(
             "time until {} is writable: {}",
             names.destination,
-            or_unknown(self.stop_time(source))
+            or_unknown(self.failover_time(source))
         ));
         lines.push(String::new());
         lines.join("\n")
@@ -344,9 +344,9 @@ impl Losses<'_> {
         })
     }
 
-    fn stop_time(&self, source: &str) -> Option<String> {
+    fn failover_time(&self, source: &str) -> Option<String> {
         let partitions = self.rows.iter().map(|row| row.partitions).sum();
-        let estimate = StopTime::of(partitions, known_duration(self.forecast?.long_poll_ms)?);
+        let estimate = FailoverTime::of(partitions, known_duration(self.forecast?.long_poll_ms)?);
         Some(format!(
             "about {:.0} s if {source} fails now, and {} s less if it has been silent for that long \
              (estimate)",

@@ -243,7 +243,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use truemirror_domain::side::BySide;
-    use truemirror_readiness::{SourceContact, StopVerdict};
+    use truemirror_readiness::{FailoverVerdict, SourceContact};
     use truemirror_wire::mirror_rpc::{
         ForecastGroup, ForecastPartition, ForecastTransaction, HeldConfig,
     };
@@ -322,9 +322,9 @@ mod tests {
             unmirrored: Vec::new(),
             observations: Observations::new(),
         };
-        let verdict = StopVerdict {
+        let verdict = FailoverVerdict {
             incomplete: ["orders".to_owned()].into(),
-            ..StopVerdict::default()
+            ..FailoverVerdict::default()
         };
 
         let losses = forecast.losses(&Selection::from_lists_or_all(&[]), &verdict);
@@ -480,9 +480,9 @@ mod tests {
             unmirrored: Vec::new(),
             observations: observations(),
         };
-        let verdict = StopVerdict {
+        let verdict = FailoverVerdict {
             uncertainty: Some("the state topic of eu is not read".to_owned()),
-            ..StopVerdict::default()
+            ..FailoverVerdict::default()
         };
 
         let losses = forecast.losses(&Selection::from_lists_or_all(&[]), &verdict);
@@ -507,16 +507,16 @@ mod tests {
             observations: observations(),
         };
         let selection = Selection::from_lists_or_all(&[]);
-        let bounded_topics = |verdict: &StopVerdict| -> BTreeSet<String> {
+        let bounded_topics = |verdict: &FailoverVerdict| -> BTreeSet<String> {
             let rows = forecast.losses(&selection, verdict).rows.into_iter();
             rows.filter(|row| row.loss.records().most.is_some())
                 .map(|row| row.topic.topic_name.to_string())
                 .collect()
         };
 
-        let verdict = StopVerdict {
-            unchecked: bounded_topics(&StopVerdict::default()),
-            ..StopVerdict::default()
+        let verdict = FailoverVerdict {
+            unchecked: bounded_topics(&FailoverVerdict::default()),
+            ..FailoverVerdict::default()
         };
         assert!(!verdict.unchecked.is_empty());
         assert!(bounded_topics(&verdict).is_empty());

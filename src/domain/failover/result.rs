@@ -1,16 +1,18 @@
-//! Calculates the data loss of a completed stop. It combines what each partition's owner reported
-//! with a final read of the source's log.
+//! Calculates the data loss of a completed failover. It combines what each partition's owner
+//! reported with a final read of the source's log.
 
 use std::cmp::Reverse;
 
 use super::forecast::Count;
 use super::loss::{Loss, Unknown};
+use crate::state_topic::failover::{
+    Ending, FailoverNote, FailoverResult, SourceAtEnd, StoppedPartition,
+};
 use crate::state_topic::state::DesiredState;
-use crate::state_topic::stop::{Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition};
 use crate::state_topic::values::TopicValue;
 
-/// The maximum number of partitions in one `StopResult`, which is stored as one record of the state
-/// topic. That many fill a quarter of a broker's default batch size limit.
+/// The maximum number of partitions in one `FailoverResult`, which is stored as one record of the
+/// state topic. That many fill a quarter of a broker's default batch size limit.
 const STORED_PARTITIONS: usize = 4_000;
 
 /// The part of the source's log after the end of the copy, as read at the end of the stop.
@@ -172,16 +174,16 @@ impl StoppedPartition {
     }
 }
 
-impl StopNote {
+impl FailoverNote {
     /// True if the stop has a result that an operator must acknowledge.
     pub fn may_be_missing_records(&self) -> bool {
         self.result
             .as_ref()
-            .is_some_and(StopResult::may_be_missing_records)
+            .is_some_and(FailoverResult::may_be_missing_records)
     }
 }
 
-impl StopResult {
+impl FailoverResult {
     /// Keeps only the worst partitions of a huge topic, so that the result fits into one record of
     /// the state topic.
     pub fn abridged(self) -> Self {
@@ -346,10 +348,10 @@ mod tests {
             (reported(Ending::Halted, Some(30)), Listed, 0),
             (later_writes, Listed, 0),
         ] {
-            let result = StopResult {
+            let result = FailoverResult {
                 source,
                 partitions: [(0, partition)].into(),
-                ..StopResult::default()
+                ..FailoverResult::default()
             };
             assert_eq!(result.avoidably_missing_records(), expected, "{result:?}");
             assert!(result.may_be_missing_records(), "{result:?}");
@@ -371,12 +373,12 @@ mod tests {
             ..StoppedPartition::at(0, Ending::GivenUp)
         };
         for (others_lack, expected) in [(0, Some(9)), (1, None)] {
-            let mut result = StopResult {
+            let mut result = FailoverResult {
                 source: SourceAtEnd::Listed,
                 partitions: (0..5_000)
                     .map(|index| (index, lacking(others_lack)))
                     .collect(),
-                ..StopResult::default()
+                ..FailoverResult::default()
             };
             result.partitions.insert(4_999, lacking(9));
 
@@ -394,9 +396,9 @@ mod tests {
             ..StoppedPartition::at(10, Ending::CaughtUp)
         };
         for partitions in [[].into(), [(0, complete)].into()] {
-            let result = StopResult {
+            let result = FailoverResult {
                 partitions,
-                ..StopResult::default()
+                ..FailoverResult::default()
             };
             assert_eq!(result.loss().records(), Count::UNKNOWN);
             assert!(result.may_be_missing_records());
@@ -405,7 +407,7 @@ mod tests {
 
     #[test]
     fn failback_clears_an_unknown_loss_unless_it_removes_records_without_saving_them() {
-        let result = |least_records| StopResult {
+        let result = |least_records| FailoverResult {
             partitions: [(
                 0,
                 StoppedPartition {
@@ -414,7 +416,7 @@ mod tests {
                 },
             )]
             .into(),
-            ..StopResult::default()
+            ..FailoverResult::default()
         };
         let pair_record = |turn, rescue_topic: Option<&str>| TopicValue {
             turn,
@@ -438,10 +440,10 @@ mod tests {
 
     #[test]
     fn a_recreated_source_topic_is_not_reported_as_an_unreachable_source() {
-        let result = StopResult {
+        let result = FailoverResult {
             source: SourceAtEnd::Listed,
             partitions: [(0, StoppedPartition::at(10, Ending::Halted))].into(),
-            ..StopResult::default()
+            ..FailoverResult::default()
         };
         assert_eq!(result.loss().why_unknown(), Some(Unknown::OriginalUnread));
     }

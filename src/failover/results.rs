@@ -1,7 +1,7 @@
-//! Records the result of each stop: at which offsets its partitions stopped, and how many records
-//! were left on the source. The job runs in the mirror's coordinator. It collects reports from the
-//! owners of the partitions, and `left_records` counts the rest. A stop never waits for this job,
-//! and `domain::failover::stop_result` interprets the results.
+//! Records the result of each failover: at which offsets its partitions stopped, and how many
+//! records were left on the source. The job runs in the mirror's coordinator. It collects reports
+//! from the owners of the partitions, and `left_records` counts the rest. A failover never waits
+//! for this job, and `domain::failover::result` interprets the results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 use truemirror_domain::failover::loss::Loss;
 use truemirror_domain::failover::observation::Observations;
-use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::state_topic::stop::{
-    Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition,
+use truemirror_domain::state_topic::failover::{
+    Ending, FailoverNote, FailoverResult, SourceAtEnd, StoppedPartition,
 };
+use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Metadata, Topics};
@@ -53,15 +53,19 @@ struct ResultJob {
 
 impl Periodic for ResultJob {
     async fn round(&mut self) -> Pause {
-        let stops = self.ended_stops();
+        let stops = self.ended_failovers();
         if stops.is_empty() {
             return Pause::UntilChange(SPACING, None);
         }
 
         let results = Box::pin(self.results(&stops)).await;
         let MirrorContext { mirror, states, .. } = &self.context;
-        let loss: Loss = results.values().map(StopResult::loss).sum();
-        if states.record_stop_results(mirror, results).await.is_err() {
+        let loss: Loss = results.values().map(FailoverResult::loss).sum();
+        if states
+            .record_failover_results(mirror, results)
+            .await
+            .is_err()
+        {
             return Pause::For(RETRY_PAUSE);
         }
 
@@ -79,7 +83,7 @@ impl Periodic for ResultJob {
 impl ResultJob {
     /// Returns the stops that have no result yet, and whose partitions are all STOPPED. Returns
     /// none unless this process coordinates the mirror.
-    fn ended_stops(&self) -> BTreeMap<Arc<str>, StopNote> {
+    fn ended_failovers(&self) -> BTreeMap<Arc<str>, FailoverNote> {
         let MirrorContext {
             mirror,
             states,
@@ -91,7 +95,7 @@ impl ResultJob {
             return BTreeMap::new();
         }
 
-        let mut stops = model.running_stops(mirror);
+        let mut stops = model.running_failovers(mirror);
         if stops.is_empty() {
             return stops;
         }
@@ -119,8 +123,8 @@ impl ResultJob {
 
     async fn results(
         &self,
-        stops: &BTreeMap<Arc<str>, StopNote>,
-    ) -> BTreeMap<Arc<str>, StopResult> {
+        stops: &BTreeMap<Arc<str>, FailoverNote>,
+    ) -> BTreeMap<Arc<str>, FailoverResult> {
         let mut stopped = self.collect_reports(stops).await;
 
         let asked_at = Instant::now();
@@ -151,10 +155,10 @@ impl ResultJob {
             (None, Some(since)) if since < asked_at.elapsed() => SourceAtEnd::Blocked,
             (None, _) => SourceAtEnd::Unreachable,
         };
-        let empty = StopResult {
+        let empty = FailoverResult {
             source,
             refresh_interval: self.context.refresh_interval,
-            ..StopResult::default()
+            ..FailoverResult::default()
         };
         let topics = stops.keys().map(|topic| (Arc::clone(topic), empty.clone()));
         let mut results: BTreeMap<_, _> = topics.collect();
@@ -167,7 +171,7 @@ impl ResultJob {
     }
 
     /// The STOPPED partitions of these topics, as their owners report them.
-    async fn collect_reports(&self, stops: &BTreeMap<Arc<str>, StopNote>) -> Stopped {
+    async fn collect_reports(&self, stops: &BTreeMap<Arc<str>, FailoverNote>) -> Stopped {
         let observations = (self.observe)().await;
 
         let mirror = &self.context.mirror;
@@ -194,7 +198,11 @@ impl ResultJob {
 
     /// Returns false if the source is down, and has not responded during the stop. It is then not
     /// queried, so that the result of a failover is not delayed by another timeout.
-    fn may_source_respond(&self, stops: &BTreeMap<Arc<str>, StopNote>, stopped: &Stopped) -> bool {
+    fn may_source_respond(
+        &self,
+        stops: &BTreeMap<Arc<str>, FailoverNote>,
+        stopped: &Stopped,
+    ) -> bool {
         let mut partitions = stopped.values();
 
         !self.context.source_contact.is_down()
@@ -202,11 +210,11 @@ impl ResultJob {
             || partitions.any(|partition| partition.source_end_offset.is_some())
     }
 
-    async fn list_source(&self, stops: &BTreeMap<Arc<str>, StopNote>) -> Option<Arc<Metadata>> {
+    async fn list_source(&self, stops: &BTreeMap<Arc<str>, FailoverNote>) -> Option<Arc<Metadata>> {
         let topics = Topics::Named(stops.keys().cloned().collect());
 
         // If the source responded during the stop, one lost request must not make it look dead.
-        let has_answered = |stop: &StopNote| stop.source_has_answered && !stop.is_abandoned;
+        let has_answered = |stop: &FailoverNote| stop.source_has_answered && !stop.is_abandoned;
         let attempts = if stops.values().any(has_answered) {
             LISTING_ATTEMPTS
         } else {
@@ -223,7 +231,7 @@ impl ResultJob {
     }
 
     /// Adds the partitions that were in the source's last known metadata, but were never mirrored.
-    fn add_last_listed(&self, stops: &BTreeMap<Arc<str>, StopNote>, stopped: &mut Stopped) {
+    fn add_last_listed(&self, stops: &BTreeMap<Arc<str>, FailoverNote>, stopped: &mut Stopped) {
         let last_listed = self.context.source.leaders();
         let topics = last_listed.topics.iter();
         for (topic, listed) in topics.filter(|(topic, _)| stops.contains_key(*topic)) {

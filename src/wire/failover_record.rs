@@ -1,12 +1,12 @@
-//! The format of the note about the stop of one topic. It is stored in the state topic and sent in
-//! DescribeStops responses. For each partition, it says where the mirrored log ends, why mirroring
-//! ended there, and how many records were left on the source.
+//! The format of the note about the failover of one topic. It is stored in the state topic and sent
+//! in DescribeStops responses. For each partition, it says where the mirrored log ends, why
+//! mirroring ended there, and how many records were left on the source.
 
 use std::time::Duration;
 
 use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
-use truemirror_domain::state_topic::stop::{
-    Ending, SourceAtEnd, StopNote, StopResult, StoppedPartition,
+use truemirror_domain::state_topic::failover::{
+    Ending, FailoverNote, FailoverResult, SourceAtEnd, StoppedPartition,
 };
 
 use crate::schema::wire_struct;
@@ -116,7 +116,7 @@ fn known(number: i64) -> Option<i64> {
 }
 
 impl StopFields {
-    pub fn of(note: &StopNote) -> Self {
+    pub fn of(note: &FailoverNote) -> Self {
         let result = note.result.as_ref();
         let source = result.map(|result| result.source);
         let partitions = result.map(|result| {
@@ -139,7 +139,7 @@ impl StopFields {
         }
     }
 
-    pub fn into_note(self) -> StopNote {
+    pub fn into_note(self) -> FailoverNote {
         let source = if self.source_has_listed {
             SourceAtEnd::Listed
         } else if self.source_is_hindered {
@@ -147,7 +147,7 @@ impl StopFields {
         } else {
             SourceAtEnd::Unreachable
         };
-        let result = self.partitions.map(|partitions| StopResult {
+        let result = self.partitions.map(|partitions| FailoverResult {
             source,
             omits_incomplete_partitions: self.omits_incomplete_partitions,
             refresh_interval: age_from_millis(self.refresh_interval_ms).unwrap_or_default(),
@@ -157,7 +157,7 @@ impl StopFields {
                 .collect(),
         });
 
-        StopNote {
+        FailoverNote {
             source_has_answered: self.source_has_answered,
             is_abandoned: self.is_abandoned,
             is_uncopied: self.is_uncopied,

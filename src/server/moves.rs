@@ -9,12 +9,12 @@ use truemirror_domain::shard::Refusal;
 use truemirror_readiness::{Finding, SwitchVerdict};
 use truemirror_wire::configs_record::MismatchesFields;
 use truemirror_wire::error_code::ErrorCode;
+use truemirror_wire::failover_record::StopFields;
 use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
     DescribeStopsRequest, DescribeStopsResponse, DescribedStop, StopMirrorTopicsRequest,
     StopMirrorTopicsResponse,
 };
-use truemirror_wire::stop_record::StopFields;
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
 use super::call_error::{CallError, topic_response};
@@ -29,7 +29,7 @@ impl MirrorService {
     /// Handles StopMirrorTopics, which the mirror's coordinator decides. A switch requested this
     /// way skips the readiness check. Only older versions of the command send one, and other
     /// truemirror processes that forward a switch.
-    pub(super) async fn stop_or_switch(
+    pub(super) async fn fail_over_or_switch(
         &self,
         mut request: StopMirrorTopicsRequest,
     ) -> StopMirrorTopicsResponse {
@@ -43,7 +43,7 @@ impl MirrorService {
 
         let is_switch = request.switch != SwitchOptionsFields::default();
         if !is_switch {
-            return topic_response(self.stop(request).await);
+            return topic_response(self.fail_over(request).await);
         }
 
         self.add_implied_fence(&mut request).await;
@@ -151,7 +151,7 @@ impl MirrorService {
         // now, a real request would start a new one unchecked. So only a dry run is sent, which
         // reports the running switch.
         let response = self
-            .stop_or_switch(StopMirrorTopicsRequest {
+            .fail_over_or_switch(StopMirrorTopicsRequest {
                 mirror_name: Arc::clone(mirror),
                 dry_run: request.dry_run || verdict.switch_runs,
                 switch: request.options,
@@ -245,7 +245,7 @@ impl MirrorService {
 
         let mut mismatches = self.states.model().config_warnings(mirror);
         let mut epochs_not_raised = self.states.model().epochs_not_raised(mirror);
-        let notes = self.states.model().stop_notes(mirror).into_iter();
+        let notes = self.states.model().failover_notes(mirror).into_iter();
         let topics = notes.map(|(topic_name, note)| DescribedStop {
             config_mismatches: MismatchesFields::of(
                 &mismatches.remove(&topic_name).unwrap_or_default(),

@@ -1,5 +1,5 @@
-//! The state record of a stop. It says whether the stop still waits for the source and, once it is
-//! complete, how many records each partition may be missing.
+//! The state record of a failover. It says whether the failover still waits for the source and,
+//! once it is complete, how many records each partition may be missing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::append::unconfirmed::UnconfirmedOffsets;
 /// The state record of a stop that an operator has ordered. A planned switch needs none, because it
 /// checks that both logs are equal before it stops mirroring.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StopNote {
+pub struct FailoverNote {
     /// The source has responded during the stop.
     pub source_has_answered: bool,
     /// The stop does not wait for the source: an operator has said so, or the source has deleted
@@ -19,10 +19,10 @@ pub struct StopNote {
     /// partitions.
     pub is_uncopied: bool,
     /// `None` until all partitions are STOPPED.
-    pub result: Option<StopResult>,
+    pub result: Option<FailoverResult>,
 }
 
-impl StopNote {
+impl FailoverNote {
     /// True if the source has responded during the stop, or has shown that it is up at its end.
     pub fn has_found_source_up(&self) -> bool {
         let source_at_end = self.result.as_ref().map(|result| result.source);
@@ -32,7 +32,7 @@ impl StopNote {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StopResult {
+pub struct FailoverResult {
     pub source: SourceAtEnd,
     /// The `metadata_refresh_interval` at the time of the stop.
     pub refresh_interval: Duration,

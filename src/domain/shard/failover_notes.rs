@@ -1,6 +1,6 @@
-//! Maintains the note that describes the stop of a topic. It is written when an operator stops the
-//! topic, and later gets the result, including any records that were not mirrored. Acknowledging
-//! those missing records removes it. The [`FailoverPoint`] is written along with it.
+//! Maintains the note that describes the failover of a topic. It is written when an operator stops
+//! the topic, and later gets the result, including any records that were not mirrored.
+//! Acknowledging those missing records removes it. The [`FailoverPoint`] is written along with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,18 +8,18 @@ use std::sync::Arc;
 use super::{Command, Draft, Refusal, StopOptions};
 use crate::failback::planner::plan;
 use crate::failback::snapshot::Direction;
+use crate::state_topic::failover::{FailoverNote, FailoverResult};
 use crate::state_topic::failover_point::{FailoverPoint, OldCluster};
 use crate::state_topic::log_offsets::LogOffsets;
 use crate::state_topic::notes::{Note, NoteKey, NoteKind, kinds};
 use crate::state_topic::state::DesiredState;
-use crate::state_topic::stop::{StopNote, StopResult};
 use crate::state_topic::unmirrored::Unmirrored;
 use crate::state_topic::values::Addition;
 
 /// The facts about a stop that the caller must supply, because they are not in the state topic
 /// partition of the mirror.
 #[derive(Clone, Debug, Default)]
-pub struct StopFacts {
+pub struct FailoverFacts {
     /// The source has responded during this stop, or to the command that has ordered it.
     pub source_has_answered: bool,
     /// The source's high watermarks when the command began, as far as its leaders have responded.
@@ -29,7 +29,7 @@ pub struct StopFacts {
 }
 
 impl Draft<'_> {
-    fn stop_note(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&StopNote> {
+    fn failover_note(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<&FailoverNote> {
         self.note(&NoteKind::Stop.of(mirror, topic))?
             .value::<kinds::Stop>()
     }
@@ -38,13 +38,13 @@ impl Draft<'_> {
     /// the source with this stop. A repeated stop keeps the first note, unless clients may have
     /// used the other cluster since then. That is possible in a pair, for example after a failover
     /// at both sites.
-    pub fn stop_noted_topics(
+    pub fn fail_over_topics(
         &mut self,
         mirror: &Arc<str>,
         topics: &[(Arc<str>, Option<Addition>)],
         options: StopOptions,
         command: Option<&Command>,
-        facts: &StopFacts,
+        facts: &FailoverFacts,
     ) -> Vec<Result<(), Refusal>> {
         let is_copied = |topic: &&Arc<str>| {
             let record = self.topic(mirror, topic);
@@ -64,7 +64,7 @@ impl Draft<'_> {
         for ((topic, _), outcome) in topics.iter().zip(&outcomes) {
             // A topic that the source has only just created gets its first state record from this
             // stop. It is mirrored before the stop completes, so it needs a note too.
-            let is_added = self.stop_note(mirror, topic).is_none()
+            let is_added = self.failover_note(mirror, topic).is_none()
                 && self
                     .topic(mirror, topic)
                     .is_some_and(|record| record.stop_adds.is_some());
@@ -87,12 +87,12 @@ impl Draft<'_> {
                 self.remove_note(NoteKind::ActiveFrom.of(mirror, topic));
             }
             if ends_copy || is_promoted {
-                let note = StopNote {
+                let note = FailoverNote {
                     source_has_answered: facts.source_has_answered,
                     // A deleted topic has no last records to wait for.
                     is_abandoned: deleted.contains(topic),
                     is_uncopied: !ends_copy || facts.still_stopped.contains(topic),
-                    ..StopNote::default()
+                    ..FailoverNote::default()
                 };
                 self.set_note(mirror, topic, Note::Stop(note));
                 if facts.source_has_answered {
@@ -135,7 +135,7 @@ impl Draft<'_> {
     /// become active without this site's knowledge.
     fn has_source_returned(&self, mirror: &Arc<str>, topic: &Arc<str>) -> bool {
         let was_dead = self
-            .stop_note(mirror, topic)
+            .failover_note(mirror, topic)
             .is_some_and(|note| !note.source_has_answered);
         let watch = self
             .topic(mirror, topic)
@@ -170,7 +170,7 @@ impl Draft<'_> {
             .filter(|key| has_result(self.note(key)) && !has_result(self.shard.notes.get(key)))
             .filter(|key| !is_switched(key))
             .map(|key| {
-                let stop = self.stop_note(&key.mirror, &key.topic);
+                let stop = self.failover_note(&key.mirror, &key.topic);
                 let key = NoteKind::FailoverTime.of(&key.mirror, &key.topic);
                 let point = self.note(&key).and_then(Note::value::<kinds::FailoverTime>);
                 let old_cluster = OldCluster::of(point, stop);
@@ -186,17 +186,25 @@ impl Draft<'_> {
             record.desired == DesiredState::Stopped && record.is_unfinished()
         });
         if is_stopping {
-            let note = StopNote {
+            let note = FailoverNote {
                 is_abandoned: true,
-                ..self.stop_note(mirror, topic).cloned().unwrap_or_default()
+                ..self
+                    .failover_note(mirror, topic)
+                    .cloned()
+                    .unwrap_or_default()
             };
             self.set_note(mirror, topic, Note::Stop(note));
         }
     }
 
     /// Stores the result of a stop, unless it already has one.
-    pub fn record_stop_result(&mut self, mirror: &Arc<str>, topic: &Arc<str>, result: StopResult) {
-        let Some(note) = self.stop_note(mirror, topic) else {
+    pub fn record_failover_result(
+        &mut self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+        result: FailoverResult,
+    ) {
+        let Some(note) = self.failover_note(mirror, topic) else {
             return;
         };
         if note.result.is_some() {
@@ -214,7 +222,7 @@ impl Draft<'_> {
 
         let mut partitions = result.partitions.values();
         let has_answered_owner = partitions.any(|partition| partition.source_end_offset.is_some());
-        let note = StopNote {
+        let note = FailoverNote {
             source_has_answered: note.source_has_answered || has_answered_owner,
             result: Some(result.abridged()),
             ..*note
@@ -226,8 +234,8 @@ impl Draft<'_> {
     }
 
     pub(super) fn acknowledge_missing_records(&mut self, mirror: &Arc<str>, topic: &Arc<str>) {
-        let note = self.stop_note(mirror, topic);
-        if note.is_some_and(StopNote::may_be_missing_records) {
+        let note = self.failover_note(mirror, topic);
+        if note.is_some_and(FailoverNote::may_be_missing_records) {
             self.remove_note(NoteKind::Stop.of(mirror, topic));
         }
     }
@@ -240,7 +248,7 @@ mod tests {
     use crate::state_topic::values::{MirrorValue, StateKey, StateValue, TopicValue};
 
     /// Stops a mirrored topic once for each of the `facts`, and returns its note.
-    fn note_after(dry_run: bool, facts: &[StopFacts]) -> Option<StopNote> {
+    fn note_after(dry_run: bool, facts: &[FailoverFacts]) -> Option<FailoverNote> {
         let mirror = Arc::from("east");
         let topic = Arc::from("orders");
         let options = StopOptions {
@@ -262,28 +270,28 @@ mod tests {
 
         let topics = [(Arc::clone(&topic), None)];
         for facts in facts {
-            let outcomes = draft.stop_noted_topics(&mirror, &topics, options, None, facts);
+            let outcomes = draft.fail_over_topics(&mirror, &topics, options, None, facts);
             assert_eq!(outcomes, [Ok(())]);
         }
-        draft.stop_note(&mirror, &topic).cloned()
+        draft.failover_note(&mirror, &topic).cloned()
     }
 
     #[test]
     fn a_repeated_or_dry_run_failover_keeps_the_stored_details_of_the_first_failover() {
-        let first = StopFacts {
+        let first = FailoverFacts {
             source_has_answered: true,
-            ..StopFacts::default()
+            ..FailoverFacts::default()
         };
-        let repeated = StopFacts {
+        let repeated = FailoverFacts {
             source_has_answered: false,
             still_stopped: ["orders".into()].into(),
-            ..StopFacts::default()
+            ..FailoverFacts::default()
         };
         let facts = [first, repeated];
 
-        let expected = StopNote {
+        let expected = FailoverNote {
             source_has_answered: true,
-            ..StopNote::default()
+            ..FailoverNote::default()
         };
         assert_eq!(note_after(false, &facts), Some(expected));
         assert_eq!(note_after(true, &facts), None);

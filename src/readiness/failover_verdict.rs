@@ -32,7 +32,7 @@ impl SourceContact {
 
 /// The part of a mirror's readiness report that concerns a stop.
 #[derive(Debug, Default)]
-pub struct StopVerdict {
+pub struct FailoverVerdict {
     /// The findings about records and topics that the stop leaves behind. They do not include an
     /// unreachable source, which the stop reports itself.
     pub losses: Vec<Finding>,
@@ -58,7 +58,7 @@ pub struct StopVerdict {
     pub is_settled: bool,
 }
 
-impl StopVerdict {
+impl FailoverVerdict {
     /// `is_named` is true for the selected topics that the command gives by name, and not through a
     /// pattern.
     pub fn of(

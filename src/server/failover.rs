@@ -1,5 +1,5 @@
-//! Handles a stop in a failover. If the source is still up, its topics are listed first, so that
-//! the stop also mirrors the topics and partitions created since the last metadata refresh.
+//! Handles a failover. If the source is still up, its topics are listed first, so that the stop
+//! also mirrors the topics and partitions created since the last metadata refresh.
 //! `domain::failover::additions` and `domain::shard` make the decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tracing::warn;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::failover::source_liveness::LISTING_WAIT;
-use truemirror_domain::shard::{Command, StopFacts, StopOptions};
+use truemirror_domain::shard::{Command, FailoverFacts, StopOptions};
 use truemirror_domain::standing::Standing;
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
@@ -52,7 +52,7 @@ impl MirrorService {
     /// Stops topics in two steps: first those that have a state record, and then the rest. Only the
     /// second step has to wait for the source's topic list, so an unreachable source does not delay
     /// the first.
-    pub(super) async fn stop(
+    pub(super) async fn fail_over(
         &self,
         request: StopMirrorTopicsRequest,
     ) -> Result<Vec<MirrorTopicResult>, CallError> {
@@ -201,7 +201,7 @@ impl MirrorService {
             self.lift_left_fences(mirror, &outcomes).await?;
         }
 
-        Ok(stop_results(&request, outcomes, &records, &awaited))
+        Ok(topic_results(&request, outcomes, &records, &awaited))
     }
 
     /// Reads the end offsets up to which the failover approves removing records from the source.
@@ -319,7 +319,7 @@ impl MirrorService {
         };
 
         let stopped = self.states.model().stopped_partitions(&request.mirror_name);
-        let facts = StopFacts {
+        let facts = FailoverFacts {
             source_has_answered: has_source_answered(request, listing),
             source_ends: source_ends.clone(),
             still_stopped: stopped.into_iter().map(|key| key.partition.topic).collect(),
@@ -328,7 +328,7 @@ impl MirrorService {
         let mirror = Arc::clone(&request.mirror_name);
         let responses = self
             .states
-            .stop_noted_topics(mirror, topics, options, command, facts)
+            .fail_over_topics(mirror, topics, options, command, facts)
             .await?;
 
         let outcomes = responses
@@ -341,7 +341,7 @@ impl MirrorService {
 /// Builds the result of each topic, which also tells whether its leader epochs will be raised.
 /// `records` are the topics' state records from before the stop. `awaited` are the deleted topics
 /// that consumers may be waiting for.
-fn stop_results(
+fn topic_results(
     request: &StopMirrorTopicsRequest,
     outcomes: Outcomes,
     records: &BTreeMap<Arc<str>, TopicValue>,
