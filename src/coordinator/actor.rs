@@ -21,7 +21,6 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::shard::{Draft, Shard};
 use truemirror_domain::state_topic::failover_point::{FailoverPoint, OldCluster};
 use truemirror_domain::state_topic::notes::{Note, NoteKey};
-use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::values::{CoordinatorValue, StateKey, StateRecord, StateValue};
 use truemirror_host::random::random;
 use truemirror_kafka::network::backoff::Backoff;
@@ -181,7 +180,7 @@ impl Actor {
         *failures = 0;
         debug!(
             partition = self.index,
-            keys = shard.len(),
+            keys = shard.states().count(),
             "state partition loaded"
         );
         (self.report_loaded)(true);
@@ -228,17 +227,19 @@ impl Actor {
     async fn take_over(&mut self, shard: &mut Shard) -> Result<(), LogError> {
         // If the last record of a key has a stale state epoch, compaction would keep only that one.
         // So the valid value is written again.
-        let mut records: Vec<ShardRecord> = shard.overtaken().into_iter().map(Into::into).collect();
+        let mut records = shard.overtaken();
         if !shard.is_taken_over() {
             self.log.confirm_topic().await?;
             let restored = self.model.restored(self.index, shard);
             debug!(
                 partition = self.index,
-                keys = restored.len(),
+                keys = restored
+                    .iter()
+                    .filter(|record| record.key.is_state())
+                    .count(),
                 "new state partition, restoring its states from memory"
             );
-            records.extend(self.model.restored_notes(self.index));
-            records.extend(restored.into_iter().map(Into::into));
+            records.extend(restored);
         }
 
         // The coordinator record comes last, because it marks the log as complete.
@@ -326,7 +327,7 @@ impl Actor {
                 time_ms: Some(time_ms),
                 old_cluster,
             };
-            ShardRecord::Note(key, Some(Note::FailoverTime(point)))
+            StateRecord::note(key, Some(Note::FailoverTime(point)))
         });
         self.log.append(shard, notes.collect()).await
     }
@@ -341,7 +342,7 @@ impl Actor {
         }
     }
 
-    fn coordinator_record(&self) -> Vec<ShardRecord> {
+    fn coordinator_record(&self) -> Vec<StateRecord> {
         let coordinator = CoordinatorValue {
             sidecar: Arc::clone(&self.identity.sidecar),
             incarnation: Arc::clone(&self.identity.incarnation),
@@ -352,7 +353,7 @@ impl Actor {
             key: StateKey::Coordinator,
             value: Some(StateValue::Coordinator(coordinator)),
         };
-        vec![record.into()]
+        vec![record]
     }
 }
 

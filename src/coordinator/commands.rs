@@ -7,32 +7,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_domain::state_topic::commands::{Commands, Scope};
-use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::state_topic::values::{StateKey, StateValue, TopicValue};
 
 use super::model::ReadModel;
 
 impl ReadModel {
     /// The recorded commands of a mirror that belongs to a pair, by the topics that they apply to.
     pub fn commands(&self, mirror: &Arc<str>) -> BTreeMap<Scope, Commands> {
-        let commands = self.with_mirror_shard(mirror, |shard| {
-            let of_mirror = shard
-                .commands()
-                .iter()
-                .filter(|(key, _)| key.mirror == *mirror);
-            of_mirror
-                .map(|(key, value)| (key.scope.clone(), *value))
-                .collect()
-        });
+        let commands = self.with_mirror_shard(mirror, |shard| shard.commands_of(mirror));
         commands.unwrap_or_default()
     }
 
     /// The state record of a topic, provided that the mirror has applied its config overrides to
     /// the destination topic since it last started mirroring it.
     pub fn held_copy(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
-        let key = Scope::Topic(Arc::clone(topic)).of(mirror);
-        let commands =
-            self.with_mirror_shard(mirror, |shard| shard.commands().get(&key).copied())??;
+        let key = StateKey::Commands(Scope::Topic(Arc::clone(topic)).of(mirror));
+        let value = self.with_mirror_shard(mirror, |shard| shard.get(&key).cloned())??;
+        let StateValue::Commands(commands) = value else {
+            return None;
+        };
+
         self.topic(mirror, topic)
-            .filter(|record| commands.holds(record))
+            .filter(|record| record.is_held_in_turn(&commands))
     }
 }

@@ -322,7 +322,7 @@ mod tests {
             let mut draft = Draft::new(&self.shard);
             change(&mut draft);
             for record in draft.finish() {
-                self.shard.apply_record(0, record.clone());
+                self.shard.apply(0, record.clone());
                 self.model.apply_records(0, vec![(0, record)], 1, true);
             }
         }

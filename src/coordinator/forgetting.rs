@@ -30,7 +30,7 @@ pub(super) enum Marked {
 impl Marked {
     fn is_in(&self, shard: &Shard) -> bool {
         match self {
-            Self::Mirror(mirror) => shard.iter().any(|(key, _)| key.mirror() == Some(mirror)),
+            Self::Mirror(mirror) => shard.states().any(|(key, _)| key.mirror() == Some(mirror)),
             Self::Topic(note) => shard.has_topic_of(note),
         }
     }

@@ -111,9 +111,9 @@ impl InMemory {
         let mut draft = Draft::new(&inner.shard);
         let reply = (decision.0)(&mut draft);
 
-        for record in draft.into_records() {
+        for record in draft.finish() {
             let offset = i64::try_from(inner.log.len()).unwrap();
-            inner.shard.apply_record(offset, record.clone());
+            inner.shard.apply(offset, record.clone());
             for reader in &inner.readers {
                 reader.apply_records(0, vec![(offset, record.clone())], offset + 1, true);
             }

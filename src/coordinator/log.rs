@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tracing::warn;
 use truemirror_domain::append::{AppendConfig, AppendFailure, Comparison, producer_id};
 use truemirror_domain::shard::Shard;
-use truemirror_domain::state_topic::shard_record::ShardRecord;
+use truemirror_domain::state_topic::values::StateRecord;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Topics};
 use truemirror_kafka::offsets::OffsetKind;
@@ -22,8 +22,7 @@ use truemirror_metrics::Metrics;
 use truemirror_wire::bounded::EncodeError;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
-use truemirror_wire::shard_record;
-use truemirror_wire::state_record::StateRecordError;
+use truemirror_wire::state_record::{self, StateRecordError};
 
 /// Bytes of one read while a partition loads (KIP-1279: `mirror.coordinator.load.buffer.size`). A
 /// larger batch still fits.
@@ -187,7 +186,7 @@ impl StateLog {
                 self.report_skipped(offset, &error)
             });
             for (offset, record) in records {
-                shard.apply_record(offset, record);
+                shard.apply(offset, record);
             }
         }
 
@@ -245,7 +244,7 @@ impl StateLog {
     pub(super) async fn append(
         &mut self,
         shard: &mut Shard,
-        records: Vec<ShardRecord>,
+        records: Vec<StateRecord>,
     ) -> Result<(), LogError> {
         let mut waiting = records.into_iter().peekable();
         while waiting.peek().is_some() {
@@ -258,7 +257,7 @@ impl StateLog {
             match appended {
                 Appended::Yes { base_offset } => {
                     for (offset, record) in (base_offset..).zip(records) {
-                        shard.apply_record(offset, record);
+                        shard.apply(offset, record);
                         self.position = offset.saturating_add(1);
                     }
                 }
@@ -299,19 +298,19 @@ impl StateLog {
 /// The records of one append, as values and as they go into the log.
 #[derive(Default)]
 struct Batch {
-    records: Vec<ShardRecord>,
+    records: Vec<StateRecord>,
     encoded: Vec<Record>,
 }
 
 /// Takes records from `waiting` until the batch has [`BATCH_BYTES`].
-fn next_batch(waiting: &mut impl Iterator<Item = ShardRecord>) -> Result<Batch, EncodeError> {
+fn next_batch(waiting: &mut impl Iterator<Item = StateRecord>) -> Result<Batch, EncodeError> {
     let mut batch = Batch::default();
     let mut size_bytes = 0_usize;
 
     while size_bytes < BATCH_BYTES
         && let Some(record) = waiting.next()
     {
-        let (key, value) = shard_record::encode(&record)?;
+        let (key, value) = state_record::encode(&record)?;
         size_bytes = size_bytes
             .saturating_add(key.len())
             .saturating_add(value.as_ref().map_or(0, Bytes::len));
@@ -343,9 +342,9 @@ pub(super) async fn log_start(
 pub(super) fn decode_known(
     records: impl IntoIterator<Item = Record>,
     mut unknown: impl FnMut(i64, StateRecordError),
-) -> impl Iterator<Item = (i64, ShardRecord)> {
+) -> impl Iterator<Item = (i64, StateRecord)> {
     records.into_iter().filter_map(move |record| {
-        match shard_record::decode(record.key.as_ref(), record.value.as_ref()) {
+        match state_record::decode(record.key.as_ref(), record.value.as_ref()) {
             Ok(decoded) => Some((record.offset, decoded)),
             Err(error) => {
                 unknown(record.offset, error);

@@ -102,7 +102,7 @@ impl ReadModel {
     pub fn source_wait(&self, mirror: &Arc<str>, topic: &Arc<str>) -> SourceWait {
         let key = NoteKind::Stop.of(mirror, topic);
         let wait = self.with_mirror_shard(mirror, |shard| {
-            let stop = shard.notes().get(&key)?.value::<kinds::Stop>()?;
+            let stop = shard.note(&key)?.value::<kinds::Stop>()?;
             Some(SourceWait {
                 has_answered: stop.source_has_answered,
                 is_abandoned: stop.is_abandoned,

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::aborted::Aborted;
-use truemirror_domain::state_topic::shard_record::ShardRecord;
+use truemirror_domain::state_topic::values::StateRecord;
 use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::types::{BatchHeader, BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -349,7 +349,7 @@ impl StateTopicReader {
 fn state_records<E: Display>(
     content: impl Iterator<Item = Result<Record, E>>,
     partition: &TopicPartition,
-) -> impl Iterator<Item = (i64, ShardRecord)> {
+) -> impl Iterator<Item = (i64, StateRecord)> {
     let readable = content.map_while(move |record| {
         let warn_of_rest = |error: &E| {
             warn!(

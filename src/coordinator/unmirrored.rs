@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::Shard;
-use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds, notes_about};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::unmirrored::{
     KeptCopy, OldRecords, Outlook, UnmirroredCause, Wipe,
 };
@@ -104,7 +104,9 @@ impl ReadModel {
     /// including deleted ones.
     pub fn has_old_records(&self, rescue_topic: &Arc<str>) -> bool {
         let has_note = |shard: &Shard| {
-            !notes_about(shard.notes(), NoteKind::OldRecords, rescue_topic).is_empty()
+            !shard
+                .notes_about(NoteKind::OldRecords, rescue_topic)
+                .is_empty()
         };
         !self.shards_where(has_note).is_empty()
     }

@@ -20,11 +20,8 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::finished::Finished;
 use truemirror_domain::state_topic::group_records::{GroupKey, GroupRecords};
-use truemirror_domain::state_topic::notes::{
-    Note, NoteKey, NoteKind, NoteType, kinds, notes_about, notes_of,
-};
+use truemirror_domain::state_topic::notes::{Note, NoteKey, NoteKind, NoteType, kinds};
 use truemirror_domain::state_topic::route;
-use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::unmirrored::{Unmirrored, UnmirroredCause};
 use truemirror_domain::state_topic::values::{
@@ -64,17 +61,15 @@ impl FollowedShard {
         self.remembered.as_ref().unwrap_or(&self.shard)
     }
 
-    fn apply(&mut self, offset: i64, record: ShardRecord) {
-        if let ShardRecord::State(record) = &record
-            && let StateKey::Mirror { mirror } = &record.key
-        {
+    fn apply(&mut self, offset: i64, record: StateRecord) {
+        if let StateKey::Mirror { mirror } = &record.key {
             if record.value.is_some() {
                 self.deleted.remove(mirror);
             } else if self.caught_up {
                 self.deleted.insert(Arc::clone(mirror));
             }
         }
-        Arc::make_mut(&mut self.shard).apply_record(offset, record);
+        Arc::make_mut(&mut self.shard).apply(offset, record);
     }
 
     /// Starts to read a new state topic, and remembers the states of the previous one.
@@ -133,7 +128,7 @@ impl ReadModel {
 
     /// A state topic with one partition that has these records.
     #[cfg(feature = "testing")]
-    pub fn from_records(records: Vec<ShardRecord>) -> Self {
+    pub fn from_records(records: Vec<StateRecord>) -> Self {
         let model = Self::default();
         model.begin(1);
         model.apply_records(0, (0..).zip(records).collect(), 0, true);
@@ -161,7 +156,9 @@ impl ReadModel {
     pub fn first_offset(&self, name: &TopicPartition, ids: BySide<TopicId>) -> i64 {
         let shards = self.read();
         let notes = shards.iter().flat_map(|followed| {
-            notes_about(followed.shown().notes(), NoteKind::LateStart, &name.topic)
+            followed
+                .shown()
+                .notes_about(NoteKind::LateStart, &name.topic)
         });
         notes
             .filter_map(|(_, note)| note.value::<kinds::LateStart>())
@@ -175,7 +172,7 @@ impl ReadModel {
         let shards = self.read();
         let notes = shards
             .iter()
-            .flat_map(|followed| notes_about(followed.shown().notes(), NoteKind::Compacted, topic));
+            .flat_map(|followed| followed.shown().notes_about(NoteKind::Compacted, topic));
         notes
             .filter_map(|(mirror, note)| Some((mirror, note.value::<kinds::Compacted>()?.clone())))
             .collect()
@@ -213,24 +210,6 @@ impl ReadModel {
         remembered.map_or_else(Vec::new, |remembered| log.restored_from(remembered))
     }
 
-    /// The notes and the recorded operator commands that this partition had in a deleted state
-    /// topic.
-    pub(super) fn restored_notes(&self, partition: i32) -> Vec<ShardRecord> {
-        let shards = self.read();
-        let remembered =
-            shard_at(&shards, partition).and_then(|followed| followed.remembered.as_ref());
-        let Some(remembered) = remembered else {
-            return Vec::new();
-        };
-
-        let notes = remembered.notes().iter();
-        let notes = notes.map(|(key, note)| ShardRecord::Note(key.clone(), Some(note.clone())));
-        let commands = remembered.commands().iter();
-        let commands =
-            commands.map(|(key, value)| ShardRecord::Commands(key.clone(), Some(*value)));
-        notes.chain(commands).collect()
-    }
-
     /// Calls `read` with the state partition that has the record of a mirror. It runs under the
     /// read lock, so it must not read the model.
     pub(super) fn with_mirror_shard<T>(
@@ -244,7 +223,7 @@ impl ReadModel {
     }
 
     pub fn note(&self, key: &NoteKey) -> Option<Note> {
-        self.with_mirror_shard(&key.mirror, |shard| shard.notes().get(key).cloned())?
+        self.with_mirror_shard(&key.mirror, |shard| shard.note(key).cloned())?
     }
 
     /// The topics of a mirror that have a note of this kind.
@@ -271,7 +250,7 @@ impl ReadModel {
         let shards = self.read();
         let notes = shards
             .iter()
-            .flat_map(|followed| notes_of(followed.shown().notes(), kind, mirror));
+            .flat_map(|followed| followed.shown().notes_of(kind, mirror));
         notes
             .filter_map(|(topic, note)| Some((Arc::clone(topic), value_of(note)?.clone())))
             .collect()
@@ -314,7 +293,7 @@ impl ReadModel {
     pub(super) fn apply_records(
         &self,
         partition: i32,
-        records: Vec<(i64, impl Into<ShardRecord>)>,
+        records: Vec<(i64, StateRecord)>,
         end: i64,
         caught_up: bool,
     ) {
@@ -328,7 +307,7 @@ impl ReadModel {
 
             let has_news = !records.is_empty() || (caught_up && !followed.caught_up);
             for (offset, record) in records {
-                followed.apply(offset, record.into());
+                followed.apply(offset, record);
             }
             if followed.shard.is_taken_over() {
                 followed.remembered = None;
@@ -378,10 +357,13 @@ impl ReadModel {
             .collect()
     }
 
-    /// Number of keys with a value.
+    /// Number of keys with a value, without notes and command records.
     pub fn keys(&self) -> usize {
         let shards = self.read();
-        shards.iter().map(|followed| followed.shown().len()).sum()
+        shards
+            .iter()
+            .map(|followed| followed.shown().states().count())
+            .sum()
     }
 
     /// The next offset to be read of a state partition.
@@ -446,7 +428,7 @@ impl ReadModel {
     /// The topics that a mirror of this name had stopped before it was deleted.
     pub fn topics_of_deleted_mirror(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let shards = self.read();
-        let records = shards.iter().flat_map(|followed| followed.shown().iter());
+        let records = shards.iter().flat_map(|followed| followed.shown().states());
         records
             .filter_map(|record| match record {
                 (StateKey::StoppedTopic { topic }, StateValue::StoppedTopic(left))
@@ -818,7 +800,7 @@ mod tests {
         );
         model.apply_records(2, vec![(0, coordinator(Some("a")))], 1, false);
         assert_eq!((model.unread(), model.keys()), (vec![0, 2], 2));
-        model.apply_records(0, Vec::<(_, ShardRecord)>::new(), 0, true);
+        model.apply_records(0, Vec::new(), 0, true);
         model.apply_records(2, vec![(1, coordinator(None))], 2, true);
         assert_eq!(
             (model.unread(), model.keys(), model.is_loaded()),

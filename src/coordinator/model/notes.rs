@@ -8,7 +8,7 @@ use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::state_topic::early_rescue::EarlyRescue;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::late_start::LateStart;
-use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds, notes_about};
+use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::size_limit::{RaisedLimit, SuspendedLimit};
 use truemirror_domain::types::{TopicId, TopicPartition};
 
@@ -20,7 +20,10 @@ impl ReadModel {
     pub fn active_from(&self, name: &TopicPartition, topic_id: TopicId) -> Option<i64> {
         let shards = self.read();
         let notes = shards.iter().flat_map(|followed| {
-            notes_about(followed.shown().notes(), NoteKind::ActiveFrom, &name.topic).into_values()
+            followed
+                .shown()
+                .notes_about(NoteKind::ActiveFrom, &name.topic)
+                .into_values()
         });
         let log_starts =
             notes.filter_map(|note| note.value::<kinds::ActiveFrom>()?.of_topic(topic_id));
@@ -65,12 +68,10 @@ impl ReadModel {
     pub fn early_rescue(&self, rescue_topic: &Arc<str>) -> Option<EarlyRescue> {
         let shards = self.read();
         let mut notes = shards.iter().flat_map(|followed| {
-            notes_about(
-                followed.shown().notes(),
-                NoteKind::EarlyRescue,
-                rescue_topic,
-            )
-            .into_values()
+            followed
+                .shown()
+                .notes_about(NoteKind::EarlyRescue, rescue_topic)
+                .into_values()
         });
         notes.find_map(Note::value::<kinds::EarlyRescue>).cloned()
     }

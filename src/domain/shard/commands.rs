@@ -7,39 +7,32 @@ use std::sync::Arc;
 use super::{Draft, Shard};
 use crate::failback::planner::Update;
 use crate::state_topic::commands::{Commands, CommandsKey, Scope};
+use crate::state_topic::values::{StateKey, StateValue};
 
 impl Shard {
-    pub fn commands(&self) -> &BTreeMap<CommandsKey, Commands> {
-        &self.commands
+    /// The command records of a mirror, by the topics that they apply to.
+    pub fn commands_of(&self, mirror: &Arc<str>) -> BTreeMap<Scope, Commands> {
+        let records = self.iter_from(StateKey::Commands(Scope::NewTopics.of(mirror)));
+        let of_mirror = records.map_while(|entry| match entry {
+            (StateKey::Commands(key), StateValue::Commands(commands)) if key.mirror == *mirror => {
+                Some((key.scope.clone(), *commands))
+            }
+            _ => None,
+        });
+        of_mirror.collect()
     }
 }
 
 impl Draft<'_> {
     pub(super) fn commands(&self, key: &CommandsKey) -> Option<Commands> {
-        match self.commands.get(key) {
-            Some(drafted) => *drafted,
-            None => self.shard.commands.get(key).copied(),
+        match self.get(&StateKey::Commands(key.clone()))? {
+            StateValue::Commands(commands) => Some(*commands),
+            _ => None,
         }
     }
 
     pub(super) fn set_commands(&mut self, key: CommandsKey, value: Option<Commands>) {
-        if self.commands(&key) != value {
-            self.commands.insert(key, value);
-        }
-    }
-
-    /// Removes the command records of a deleted mirror. They are no longer needed: it will not
-    /// mirror again, and each topic that it has stopped mirroring keeps a separate state record
-    /// (see [`Draft::forget_mirror`]).
-    pub(super) fn remove_commands(&mut self, mirror: &Arc<str>) {
-        let all_keys = self.shard.commands.keys().chain(self.commands.keys());
-        let keys: Vec<_> = all_keys
-            .filter(|key| key.mirror == *mirror)
-            .cloned()
-            .collect();
-        for key in keys {
-            self.set_commands(key, None);
-        }
+        self.put_if_changed(StateKey::Commands(key), value.map(StateValue::Commands));
     }
 
     /// Notes in the topic's command record that the config overrides of a mirrored topic were

@@ -1,17 +1,11 @@
 //! A `Draft` holds the pending changes to one partition of the state topic (a `Shard`). Requests
 //! read through it, so they see each other's changes, and its records are then appended together.
 //! The other files of this module add the methods that decide which changes are allowed.
-//!
-//! There are three kinds of records: the states of mirrors, topics and partitions, notes, and the
-//! command records of a pair.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Shard, topic_key};
-use crate::state_topic::commands::{Commands, CommandsKey};
-use crate::state_topic::notes::{Note, NoteKey};
-use crate::state_topic::shard_record::ShardRecord;
 use crate::state_topic::values::{
     LastMirrorEpochsValue, MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord,
     StateValue, TopicValue,
@@ -22,10 +16,8 @@ use crate::state_topic::values::{
 pub struct Draft<'s> {
     pub(super) shard: &'s Shard,
     records: Vec<StateRecord>,
-    pub(super) notes: BTreeMap<NoteKey, Option<Note>>,
-    pub(super) commands: BTreeMap<CommandsKey, Option<Commands>>,
     /// For each key, the index of its last record in `records`.
-    pub(super) latest: HashMap<StateKey, usize>,
+    pub(super) latest: BTreeMap<StateKey, usize>,
 }
 
 impl<'s> Draft<'s> {
@@ -34,45 +26,30 @@ impl<'s> Draft<'s> {
         Self {
             shard,
             records: Vec::new(),
-            notes: BTreeMap::new(),
-            commands: BTreeMap::new(),
-            latest: HashMap::new(),
+            latest: BTreeMap::new(),
         }
     }
 
     /// Returns the records to append, in order. A large change takes several appends, and can be
     /// interrupted between them. So notes and command records are written before the states, and
-    /// removed after them.
-    pub fn finish(self) -> Vec<ShardRecord> {
-        let notes = self
-            .notes
-            .into_iter()
-            .map(|(key, note)| ShardRecord::Note(key, note));
-        let commands = self
-            .commands
-            .into_iter()
-            .map(|(key, commands)| ShardRecord::Commands(key, commands));
+    /// removed after them. Of those, only the last change of each key is written, in key order.
+    pub fn finish(self) -> Vec<StateRecord> {
+        let mut states = Vec::new();
+        let mut others = BTreeMap::new();
+        for record in self.records {
+            if record.key.is_state() {
+                states.push(record);
+            } else {
+                others.insert(record.key.clone(), record);
+            }
+        }
 
-        let is_removal = |record: &ShardRecord| {
-            matches!(
-                record,
-                ShardRecord::Note(_, None) | ShardRecord::Commands(_, None)
-            )
-        };
-        let (removals, mut records): (Vec<_>, Vec<_>) = notes.chain(commands).partition(is_removal);
-
-        records.extend(self.records.into_iter().map(ShardRecord::State));
+        let (mut records, removals): (Vec<_>, Vec<_>) = others
+            .into_values()
+            .partition(|record| record.value.is_some());
+        records.extend(states);
         records.extend(removals);
         records
-    }
-
-    /// Returns only the states to append, in order, without notes and commands.
-    pub fn into_records(self) -> Vec<StateRecord> {
-        let states = self.finish().into_iter().filter_map(|record| match record {
-            ShardRecord::State(state) => Some(state),
-            ShardRecord::Note(..) | ShardRecord::Commands(..) => None,
-        });
-        states.collect()
     }
 
     pub(super) fn get(&self, key: &StateKey) -> Option<&StateValue> {
@@ -89,6 +66,19 @@ impl<'s> Draft<'s> {
     pub(super) fn put(&mut self, key: StateKey, value: Option<StateValue>) {
         self.latest.insert(key.clone(), self.records.len());
         self.records.push(StateRecord { key, value });
+    }
+
+    pub(super) fn put_if_changed(&mut self, key: StateKey, value: Option<StateValue>) {
+        if self.get(&key) != value.as_ref() {
+            self.put(key, value);
+        }
+    }
+
+    /// The keys that `fits` accepts, in the log and in this draft, including keys that the draft
+    /// removes.
+    pub(super) fn keys_where(&self, fits: impl Fn(&StateKey) -> bool) -> BTreeSet<StateKey> {
+        let keys = self.shard.values.keys().chain(self.latest.keys());
+        keys.filter(|key| fits(key)).cloned().collect()
     }
 
     /// The state of a partition, including this draft's changes.
@@ -135,15 +125,6 @@ impl<'s> Draft<'s> {
         match self.get(&key)? {
             StateValue::Mirror(value) => Some(value),
             _ => None,
-        }
-    }
-
-    /// Appends the `overtaken` values again. These are current values that are followed in the log
-    /// by a stale record of the same key, one with a lower version (state epoch). Compaction would
-    /// keep only the stale record.
-    pub fn rewrite(&mut self, overtaken: Vec<StateRecord>) {
-        for record in overtaken {
-            self.put(record.key, record.value);
         }
     }
 }

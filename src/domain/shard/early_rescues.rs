@@ -8,29 +8,23 @@ use std::sync::Arc;
 use super::draft::Draft;
 use crate::state_topic::early_rescue::{EarlyRescue, EarlyRescues, Fate};
 use crate::state_topic::log_offsets::LogOffsets;
-use crate::state_topic::notes::{Note, NoteKey, NoteKind, kinds};
+use crate::state_topic::notes::{Note, NoteKind, kinds};
 use crate::state_topic::values::TopicValue;
 
 impl Draft<'_> {
     pub fn early_rescues(&self, mirror: &Arc<str>) -> EarlyRescues {
-        let first = NoteKind::EarlyRescue.of_mirror(mirror);
-        let is_of_mirror = |key: &&NoteKey| key.kind == first.kind && key.mirror == *mirror;
-        let stored = self
-            .shard
-            .notes
-            .range(&first..)
-            .map(|(key, _)| key)
-            .take_while(is_of_mirror);
+        let kind = NoteKind::EarlyRescue;
+        let stored = self.shard.notes_of(kind, mirror).map(|(name, _)| name);
         let drafted = self
-            .notes
-            .range(&first..)
-            .map(|(key, _)| key)
-            .take_while(is_of_mirror);
+            .drafted_notes(kind.of_mirror(mirror))
+            .take_while(|key| key.kind == kind && key.mirror == *mirror)
+            .map(|key| &key.topic);
 
-        let rescues = stored.chain(drafted).filter_map(|key| {
+        let rescues = stored.chain(drafted).filter_map(|name| {
+            let note = self.note(&kind.of(mirror, name))?;
             Some((
-                Arc::clone(&key.topic),
-                self.note(key)?.value::<kinds::EarlyRescue>()?.clone(),
+                Arc::clone(name),
+                note.value::<kinds::EarlyRescue>()?.clone(),
             ))
         });
         rescues.collect()

@@ -3,8 +3,6 @@
 //! will not start again. The caller decides that, and first writes a note of the kind `Ended` for
 //! the topic.
 
-use std::collections::BTreeSet;
-
 use super::{Draft, Shard};
 use crate::state_topic::notes::NoteKey;
 use crate::state_topic::values::{GroupKey, StateKey};
@@ -49,12 +47,7 @@ impl Draft<'_> {
             return;
         }
 
-        let keys = self.shard.values.keys().chain(self.latest.keys());
-        let keys_of_topic: BTreeSet<_> = keys
-            .filter(|key| belongs_to_topic_of(key, ended))
-            .cloned()
-            .collect();
-        for key in keys_of_topic {
+        for key in self.keys_where(|key| belongs_to_topic_of(key, ended)) {
             self.put(key, None);
         }
         self.end_early_rescues(&ended.mirror, &ended.topic, None);

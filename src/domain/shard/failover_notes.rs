@@ -165,9 +165,8 @@ impl Draft<'_> {
                 .is_some()
         };
 
-        self.notes
-            .keys()
-            .filter(|key| has_result(self.note(key)) && !has_result(self.shard.notes.get(key)))
+        self.drafted_notes(NoteKind::Stop.of_mirror(&Arc::default()))
+            .filter(|key| has_result(self.note(key)) && !has_result(self.shard.note(key)))
             .filter(|key| !is_switched(key))
             .map(|key| {
                 let stop = self.failover_note(&key.mirror, &key.topic);

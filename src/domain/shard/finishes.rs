@@ -10,7 +10,6 @@ use crate::side::Side;
 use crate::state_topic::finished::Finished;
 use crate::state_topic::notes::{Note, NoteKind, kinds};
 use crate::state_topic::state::DesiredState;
-use crate::state_topic::unmirrored::LeftFence;
 use crate::state_topic::values::TopicValue;
 use crate::topics::write_fence::may_take_over;
 
@@ -63,7 +62,7 @@ impl Draft<'_> {
 
         match self.topic(mirror, topic) {
             Some(record) if record.desired != DesiredState::Stopped => {
-                let fence = LeftFence::of(record);
+                let fence = record.left_fence();
                 if !fence.is_empty() {
                     self.set_note(mirror, topic, Note::LeftFence(fence));
                 }

@@ -29,8 +29,8 @@ impl Shard {
         mirror_name: &Arc<str>,
         first: GroupKey,
     ) -> impl Iterator<Item = (&GroupKey, &GroupValue)> {
-        let records = self.values.range(state_key(mirror_name, first)..);
-        records.map_while(move |(key, stored)| match (key, &stored.value) {
+        let records = self.iter_from(state_key(mirror_name, first));
+        records.map_while(move |entry| match entry {
             (StateKey::Group { mirror, key }, StateValue::Group(value))
                 if mirror == mirror_name =>
             {
@@ -100,11 +100,7 @@ impl Draft<'_> {
     }
 
     fn put_group(&mut self, mirror: &Arc<str>, key: GroupKey, value: Option<GroupValue>) {
-        let key = state_key(mirror, key);
-        let value = value.map(StateValue::Group);
-        if self.get(&key) != value.as_ref() {
-            self.put(key, value);
-        }
+        self.put_if_changed(state_key(mirror, key), value.map(StateValue::Group));
     }
 
     /// Writes or removes group records. `inherited` has the topics with inherited offsets, as the
@@ -201,8 +197,8 @@ mod tests {
     fn change<T>(shard: &mut Shard, act: impl FnOnce(&mut Draft<'_>) -> T) -> T {
         let mut draft = Draft::new(shard);
         let outcome = act(&mut draft);
-        for record in draft.into_records() {
-            shard.apply_record(0, record);
+        for record in draft.finish() {
+            shard.apply(0, record);
         }
         outcome
     }
@@ -242,6 +238,6 @@ mod tests {
         let inherited = [(cut, OffsetsByPartition::from([(0, 80), (1, 5)]))];
         assert_eq!(inherited_topics(&records), inherited.into());
         change(&mut shard, |draft| draft.forget_mirror(&mirror));
-        assert!(shard.is_empty());
+        assert_eq!(shard, Shard::default());
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::{Draft, Refusal};
 use crate::failback::history::History;
 use crate::side::Side;
-use crate::state_topic::notes::kinds;
+use crate::state_topic::notes::{Note, NoteKind};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::switch::SwitchValue;
 use crate::state_topic::values::{
@@ -83,8 +83,6 @@ impl Draft<'_> {
     /// mirror with a topic that is not completely stopped.
     pub fn forget_mirror(&mut self, mirror: &Arc<str>) {
         self.leave_finished_to_clients(mirror);
-        self.remove_notes(|key| key.mirror == *mirror && !key.kind.lifetime().outlives_mirror());
-        self.remove_commands(mirror);
 
         let keys = self.keys_of(mirror);
         for (topic, mut value) in self.stopped_topics(mirror, &keys) {
@@ -99,9 +97,7 @@ impl Draft<'_> {
         }
 
         for key in keys {
-            if self.get(&key).is_some() {
-                self.put(key, None);
-            }
+            self.put_if_changed(key, None);
         }
     }
 
@@ -110,15 +106,14 @@ impl Draft<'_> {
     /// the topic is stored as stopped. Its id is unknown, which keeps a later mirror from
     /// truncating or recreating any topic of that name.
     fn leave_finished_to_clients(&mut self, mirror: &Arc<str>) {
-        for (key, note) in &self.shard.notes {
-            if key.mirror == *mirror && note.value::<kinds::Finished>() == Some(&Side::Destination)
-            {
+        for (topic, note) in self.shard.notes_of(NoteKind::Finished, mirror) {
+            if *note == Note::Finished(Side::Destination) {
                 let left = StoppedTopicValue {
                     mirror: Arc::clone(mirror),
                     destination_topic_id: TopicId::default(),
                     histories: Vec::new(),
                 };
-                let topic = Arc::clone(&key.topic);
+                let topic = Arc::clone(topic);
                 self.put(
                     StateKey::StoppedTopic { topic },
                     Some(StateValue::StoppedTopic(left)),
@@ -171,10 +166,7 @@ impl Draft<'_> {
 
     /// The keys of a mirror in the log and in this draft, including keys that the draft removes.
     fn keys_of(&self, mirror: &Arc<str>) -> BTreeSet<StateKey> {
-        let keys = self.shard.values.keys().chain(self.latest.keys());
-        keys.filter(|key| key.mirror() == Some(mirror))
-            .cloned()
-            .collect()
+        self.keys_where(|key| key.mirror() == Some(mirror))
     }
 }
 

@@ -49,9 +49,6 @@ pub use unmirrored::UnmirroredChange;
 pub use write_fence::FenceChange;
 
 use self::topics::topic_key;
-use crate::state_topic::commands::{Commands, CommandsKey};
-use crate::state_topic::notes::{Note, NoteKey};
-use crate::state_topic::shard_record::ShardRecord;
 use crate::state_topic::values::{
     MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue,
     StoppedTopicValue, TopicValue,
@@ -67,8 +64,6 @@ pub struct Shard {
     values: BTreeMap<StateKey, Box<Stored>>,
     /// The keys whose last record in the log is older than their current value.
     overtaken: BTreeSet<StateKey>,
-    notes: BTreeMap<NoteKey, Note>,
-    commands: BTreeMap<CommandsKey, Commands>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,18 +74,6 @@ struct Stored {
 }
 
 impl Shard {
-    /// Applies the record at `offset` of the log, of whatever kind it is. This is a separate method
-    /// because [`Self::apply`] is part of the published API, and takes only a [`StateRecord`].
-    pub fn apply_record(&mut self, offset: i64, record: impl Into<ShardRecord>) {
-        match record.into() {
-            ShardRecord::State(record) => self.apply(offset, record),
-            ShardRecord::Note(key, Some(note)) => drop(self.notes.insert(key, note)),
-            ShardRecord::Note(key, None) => drop(self.notes.remove(&key)),
-            ShardRecord::Commands(key, Some(commands)) => drop(self.commands.insert(key, commands)),
-            ShardRecord::Commands(key, None) => drop(self.commands.remove(&key)),
-        }
-    }
-
     /// Applies the state record at `offset` of the log.
     ///
     /// A record with an older state epoch than the known value changes nothing. But the known value
@@ -130,9 +113,16 @@ impl Shard {
         self.values.get(key).map(|stored| &stored.value)
     }
 
-    /// Every key with its value, by type, mirror, topic and partition.
-    pub fn iter(&self) -> impl Iterator<Item = (&StateKey, &StateValue)> {
-        self.values.iter().map(|(key, stored)| (key, &stored.value))
+    /// The keys from `first` on, with their values.
+    fn iter_from(&self, first: StateKey) -> impl Iterator<Item = (&StateKey, &StateValue)> {
+        let values = self.values.range(first..);
+        values.map(|(key, stored)| (key, &stored.value))
+    }
+
+    /// Every key other than those of notes and command records with its value, by type, mirror,
+    /// topic and partition.
+    pub fn states(&self) -> impl Iterator<Item = (&StateKey, &StateValue)> {
+        self.iter_from(StateKey::Coordinator)
     }
 
     /// The state record of a topic that a mirror had made writable for clients before the mirror
@@ -152,16 +142,14 @@ impl Shard {
         mirror_name: &Arc<str>,
     ) -> impl Iterator<Item = (&Arc<str>, &TopicValue)> {
         let first = topic_key(mirror_name, &"".into());
-        self.values
-            .range(first..)
-            .map_while(move |(key, stored)| match (key, &stored.value) {
-                (StateKey::Topic { mirror, topic }, StateValue::Topic(value))
-                    if mirror == mirror_name =>
-                {
-                    Some((topic, value))
-                }
-                _ => None,
-            })
+        self.iter_from(first).map_while(move |entry| match entry {
+            (StateKey::Topic { mirror, topic }, StateValue::Topic(value))
+                if mirror == mirror_name =>
+            {
+                Some((topic, value))
+            }
+            _ => None,
+        })
     }
 
     /// The partitions of a mirror that have a state record.
@@ -173,37 +161,23 @@ impl Shard {
             mirror: Arc::clone(mirror_name),
             partition: TopicPartition::new("", i32::MIN),
         });
-        self.values
-            .range(first..)
-            .map_while(move |(key, stored)| match (key, &stored.value) {
-                (StateKey::Partition(key), StateValue::Partition(value))
-                    if key.mirror == *mirror_name =>
-                {
-                    Some((key, value))
-                }
-                _ => None,
-            })
+        self.iter_from(first).map_while(move |entry| match entry {
+            (StateKey::Partition(key), StateValue::Partition(value))
+                if key.mirror == *mirror_name =>
+            {
+                Some((key, value))
+            }
+            _ => None,
+        })
     }
 
     /// The mirrors that have a state record.
     pub fn mirrors(&self) -> impl Iterator<Item = (&Arc<str>, &MirrorValue)> {
         let first = StateKey::Mirror { mirror: "".into() };
-        self.values
-            .range(first..)
-            .map_while(|(key, stored)| match (key, &stored.value) {
-                (StateKey::Mirror { mirror }, StateValue::Mirror(value)) => Some((mirror, value)),
-                _ => None,
-            })
-    }
-
-    /// The number of keys with a value.
-    pub fn len(&self) -> usize {
-        self.values.len()
-    }
-
-    /// True if no key has a value.
-    pub fn is_empty(&self) -> bool {
-        self.values.is_empty()
+        self.iter_from(first).map_while(|entry| match entry {
+            (StateKey::Mirror { mirror }, StateValue::Mirror(value)) => Some((mirror, value)),
+            _ => None,
+        })
     }
 
     /// Returns the values that must be written again, because the last record of their key in the
@@ -228,20 +202,23 @@ impl Shard {
     /// `remembered` is the content of the lost log, from memory.
     ///
     /// There are none if this log already has a coordinator, because then the log is authoritative.
-    /// Values keep their state epochs, and newer values in the log stay.
+    /// States keep their state epochs, and newer states in the log stay. Notes and command records
+    /// are always written.
     pub fn restored_from(&self, remembered: &Self) -> Vec<StateRecord> {
         if self.is_taken_over() {
             return Vec::new();
         }
 
-        let lost = remembered.iter().filter(|(key, value)| {
-            let known = self.get(key);
-            **key != StateKey::Coordinator
+        let is_lost = |key: &StateKey, value: &StateValue| {
+            let known = self.get(key).filter(|_| key.is_state());
+            *key != StateKey::Coordinator
                 && known.is_none_or(|known| known.state_epoch() < value.state_epoch())
-        });
-        let records = lost.map(|(key, value)| StateRecord {
+        };
+        let values = remembered.values.iter();
+        let lost = values.filter(|(key, stored)| is_lost(key, &stored.value));
+        let records = lost.map(|(key, stored)| StateRecord {
             key: key.clone(),
-            value: Some(value.clone()),
+            value: Some(stored.value.clone()),
         });
         records.collect()
     }

@@ -11,10 +11,56 @@ use crate::state_topic::late_start::Start;
 use crate::state_topic::notes::{Note, NoteKey, NoteKind};
 use crate::state_topic::selection::SelectionNote;
 use crate::state_topic::state::DesiredState;
+use crate::state_topic::values::{StateKey, StateValue};
 
 impl Shard {
-    pub fn notes(&self) -> &BTreeMap<NoteKey, Note> {
-        &self.notes
+    pub fn note(&self, key: &NoteKey) -> Option<&Note> {
+        match &self.values.get(&StateKey::Note(key.clone()))?.value {
+            StateValue::Note(note) => Some(note),
+            _ => None,
+        }
+    }
+
+    /// The notes of the kind of `first`, from that key on.
+    fn notes_from(&self, first: NoteKey) -> impl Iterator<Item = (&NoteKey, &Note)> {
+        let kind = first.kind;
+        self.values
+            .range(StateKey::Note(first)..)
+            .map_while(move |(key, stored)| match (key, &stored.value) {
+                (StateKey::Note(key), StateValue::Note(note)) if key.kind == kind => {
+                    Some((key, note))
+                }
+                _ => None,
+            })
+    }
+
+    /// The notes of one kind that a mirror has, by topic.
+    pub fn notes_of<'s>(
+        &'s self,
+        kind: NoteKind,
+        mirror: &Arc<str>,
+    ) -> impl Iterator<Item = (&'s Arc<str>, &'s Note)> {
+        self.notes_from(kind.of_mirror(mirror))
+            .take_while(move |(key, _)| key.mirror == *mirror)
+            .map(|(key, note)| (&key.topic, note))
+    }
+
+    /// The notes of one kind about a topic, by mirror.
+    pub fn notes_about(&self, kind: NoteKind, topic: &Arc<str>) -> BTreeMap<Arc<str>, &Note> {
+        let mut by_mirror = BTreeMap::new();
+
+        // This function is called for every partition. So the search jumps from mirror to mirror,
+        // and does not visit the notes of other topics.
+        let mut from_mirror = Arc::default();
+        while let Some((first, _)) = self.notes_from(kind.of_mirror(&from_mirror)).next() {
+            if let Some(note) = self.note(&kind.of(&first.mirror, topic)) {
+                by_mirror.insert(Arc::clone(&first.mirror), note);
+            }
+            // Jump to the next mirror. No name sorts between a name and the same name followed by a
+            // NUL.
+            from_mirror = format!("{}\0", first.mirror).into();
+        }
+        by_mirror
     }
 }
 
@@ -46,22 +92,28 @@ impl Draft<'_> {
     }
 
     pub fn note(&self, key: &NoteKey) -> Option<&Note> {
-        self.notes
-            .get(key)
-            .map_or_else(|| self.shard.notes.get(key), Option::as_ref)
+        match self.get(&StateKey::Note(key.clone()))? {
+            StateValue::Note(note) => Some(note),
+            _ => None,
+        }
+    }
+
+    /// The keys from `first` on of the notes that this draft sets or removes.
+    pub(super) fn drafted_notes(&self, first: NoteKey) -> impl Iterator<Item = &NoteKey> {
+        let drafted = self.latest.range(StateKey::Note(first)..);
+        drafted.map_while(|(key, _)| match key {
+            StateKey::Note(key) => Some(key),
+            _ => None,
+        })
     }
 
     pub fn set_note(&mut self, mirror: &Arc<str>, topic: &Arc<str>, note: Note) {
-        let key = note.kind().of(mirror, topic);
-        if self.note(&key) != Some(&note) {
-            self.notes.insert(key, Some(note));
-        }
+        let key = StateKey::Note(note.kind().of(mirror, topic));
+        self.put_if_changed(key, Some(StateValue::Note(note)));
     }
 
     pub fn remove_note(&mut self, key: NoteKey) {
-        if self.note(&key).is_some() {
-            self.notes.insert(key, None);
-        }
+        self.put_if_changed(StateKey::Note(key), None);
     }
 
     /// Stores the source's end offsets at the first start of a mirror. They limit the records that
@@ -115,10 +167,8 @@ impl Draft<'_> {
     }
 
     pub(super) fn remove_notes(&mut self, fits: impl Fn(&NoteKey) -> bool) {
-        let keys = self.shard.notes.keys().chain(self.notes.keys());
-        let outdated: Vec<_> = keys.filter(|key| fits(key)).cloned().collect();
-        for key in outdated {
-            self.remove_note(key);
+        for key in self.keys_where(|key| matches!(key, StateKey::Note(key) if fits(key))) {
+            self.put_if_changed(key, None);
         }
     }
 

@@ -189,7 +189,7 @@ impl Draft<'_> {
         topics.retain(|topic| {
             let commands = self.commands(&Scope::Topic(Arc::clone(topic)).of(mirror));
             let recorded = commands.zip(self.topic(mirror, topic));
-            recorded.is_some_and(|(commands, record)| commands.holds(record))
+            recorded.is_some_and(|(commands, record)| record.is_held_in_turn(&commands))
         });
 
         for topic in &topics {

@@ -72,17 +72,17 @@ mod tests {
         draft.remember_mirror(&mirror, &"id".into(), false, 1);
         let not_empty = Err(Refusal::NotEmpty(Arc::clone(&topic)));
         assert_eq!(draft.delete_mirror(&mirror, true), not_empty);
-        let records = draft.into_records();
+        let records = draft.finish();
         let mut shard = Shard::default();
         for (offset, record) in (0..).zip(records) {
-            shard.apply_record(offset, record);
+            shard.apply(offset, record);
         }
         let mut draft = Draft::new(&shard);
         assert_eq!(draft.delete_mirror(&mirror, true), not_empty);
         draft.forget_denials(&mirror, [Arc::clone(&topic), "never".into()]);
         assert!(!draft.topic(&mirror, &topic).unwrap().write_denied);
         assert_eq!(draft.delete_mirror(&mirror, true), Ok(()));
-        assert_eq!(draft.into_records().len(), 1);
+        assert_eq!(draft.finish().len(), 1);
     }
 
     #[test]

@@ -163,8 +163,8 @@ mod tests {
         assert!(draft.has_stopped_topic(&m, |name| name == "t"));
         assert!(!draft.has_stopped_topic(&m, |name| name != "t"));
         assert!(!draft.has_stopped_topic(&"other".into(), |_| true));
-        for (offset, record) in (0..).zip(draft.into_records()) {
-            shard.apply_record(offset, record);
+        for (offset, record) in (0..).zip(draft.finish()) {
+            shard.apply(offset, record);
         }
         let mut draft = Draft::new(&shard);
         assert!(draft.has_stopped_topic(&m, |_| true));

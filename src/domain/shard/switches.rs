@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::{Command, Draft, Shard, StopOptions};
-use crate::state_topic::notes::{Note, NoteKind, notes_of};
+use crate::state_topic::notes::{Note, NoteKind};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue, fit_into_record};
 use crate::state_topic::values::TopicValue;
@@ -55,7 +55,7 @@ impl Shard {
     /// The topics of a switch whose record does not list them, sorted. Their notes are written
     /// before that record.
     pub(super) fn marked_for_switch(&self, mirror: &Arc<str>, id: i32) -> Vec<Arc<str>> {
-        let marks = notes_of(&self.notes, NoteKind::InSwitch, mirror);
+        let marks = self.notes_of(NoteKind::InSwitch, mirror);
         marks
             .filter(|(_, note)| **note == Note::InSwitch(id))
             .map(|(topic, _)| Arc::clone(topic))
@@ -264,8 +264,8 @@ mod tests {
             draft.begin_topic(&m, &"b".into());
             let begun = draft.begin_switch(&m, SwitchOptions::default(), |_| true, !begins, true);
             assert_eq!(begun.unwrap().id, i32::from(begins));
-            for (offset, record) in (0..).zip(draft.into_records()) {
-                shard.apply_record(offset, record);
+            for (offset, record) in (0..).zip(draft.finish()) {
+                shard.apply(offset, record);
             }
         }
         let value = Draft::new(&shard).switch(&m).unwrap().clone();
@@ -287,7 +287,7 @@ mod tests {
                 .begin_switch(&m, other, |_| true, false, true)
                 .is_err()
         );
-        assert!(draft.into_records().is_empty());
+        assert!(draft.finish().is_empty());
     }
 
     #[test]
@@ -304,7 +304,8 @@ mod tests {
         let mut draft = Draft::new(&shard);
         assert!(draft.stop_switch(&m, value.step, value.clone(), STOP, None));
         assert!(!draft.advance_switch(&m, value.step, giving_up));
-        let records = draft.into_records();
+        let mut records = draft.finish();
+        records.retain(|record| record.key.is_state());
         assert!(matches!(records[0].key, StateKey::Mirror { .. }));
         assert_eq!(records.len(), 3);
     }
@@ -316,7 +317,7 @@ mod tests {
             let mut draft = Draft::new(&shard);
             draft.change_topic(&m, &"b".into(), change, None).unwrap();
             assert!(!draft.stop_switch(&m, value.step, value, STOP, None));
-            assert_eq!(draft.into_records().len(), 1);
+            assert_eq!(draft.finish().len(), 1);
         }
     }
 }

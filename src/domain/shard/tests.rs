@@ -35,7 +35,7 @@ fn to(state: PartitionState) -> PartitionWrite {
 /// Applies a draft's records as if they had been appended at the end of a log.
 fn commit(shard: &mut Shard, log: &mut Vec<StateRecord>, records: Vec<StateRecord>) {
     for record in records {
-        shard.apply_record(i64::try_from(log.len()).unwrap(), record.clone());
+        shard.apply(i64::try_from(log.len()).unwrap(), record.clone());
         log.push(record);
     }
 }
@@ -112,7 +112,7 @@ fn retry_attempts_are_counted_and_reset_as_kip_1279_specifies() {
             (state, previous_state, attempt),
             "step {step}"
         );
-        let records = draft.into_records();
+        let records = draft.finish();
         commit(&mut shard, &mut log, records);
     }
 }
@@ -123,11 +123,11 @@ fn writing_an_unchanged_partition_state_appends_nothing_to_the_state_topic() {
     let mut log = Vec::new();
     let mut draft = Draft::new(&shard);
     draft.write_partition(&key(0), &to(LogTruncation)).unwrap();
-    let records = draft.into_records();
+    let records = draft.finish();
     commit(&mut shard, &mut log, records);
     let mut draft = Draft::new(&shard);
     assert_eq!(draft.write_partition(&key(0), &to(LogTruncation)), Ok(1));
-    assert_eq!(draft.into_records(), []);
+    assert_eq!(draft.finish(), []);
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_partition_state_write_with_a_stale_version_or_a_forbidden_transition_is_rej
             to: Paused
         })
     );
-    assert_eq!(draft.into_records().len(), 1);
+    assert_eq!(draft.finish().len(), 1);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn start_pause_resume_and_stop_follow_the_allowed_transitions() {
             },
             value: Some(StateValue::Topic(value)),
         };
-        shard.apply_record(7, record);
+        shard.apply(7, record);
         let mut draft = Draft::new(&shard);
         let response = draft.change_topic(&mirror, &topic, change, Some(8));
         let found = draft.topic(&mirror, &topic).unwrap().desired;
@@ -295,16 +295,16 @@ fn a_topic_whose_state_record_was_removed_is_no_longer_part_of_the_mirror() {
     let mut draft = Draft::new(&shard);
     draft.forget_topic(&mirror, &topic);
     draft.remember_topic(&mirror, &topic, TopicValue::default());
-    let records = draft.into_records();
+    let records = draft.finish();
     assert_eq!(records.len(), 1);
     commit(&mut shard, &mut log, records);
     let mut draft = Draft::new(&shard);
     draft.forget_topic(&mirror, &topic);
     let stop = draft.change_topic(&mirror, &topic, TopicChange::Stop, None);
     assert_eq!(stop, Err(Refusal::UnknownTopic));
-    let records = draft.into_records();
+    let records = draft.finish();
     commit(&mut shard, &mut log, records);
-    assert!(shard.is_empty());
+    assert_eq!(shard, Shard::default());
 }
 
 #[test]
@@ -353,13 +353,11 @@ fn a_value_is_rewritten_if_a_stale_record_follows_it_in_the_log() {
             ..PartitionValue::default()
         })),
     };
-    shard.apply_record(0, record(5));
+    shard.apply(0, record(5));
     assert_eq!(shard.overtaken(), []);
-    shard.apply_record(1, record(4));
+    shard.apply(1, record(4));
     assert_eq!(shard.overtaken(), [record(5)]);
-    let mut draft = Draft::new(&shard);
-    draft.rewrite(shard.overtaken());
-    let records = draft.into_records();
+    let records = shard.overtaken();
     let mut log = vec![record(5), record(4)];
     commit(&mut shard, &mut log, records);
     assert_eq!(shard.overtaken(), []);
@@ -392,7 +390,7 @@ fn a_lost_state_topic_is_restored_from_memory_unless_a_process_already_writes_th
     let shard = |records: &[StateRecord]| {
         let mut shard = Shard::default();
         for (offset, record) in (0..).zip(records) {
-            shard.apply_record(offset, record.clone());
+            shard.apply(offset, record.clone());
         }
         shard
     };
@@ -456,15 +454,15 @@ fn deleting_a_mirror_removes_all_of_its_state_records() {
     };
     draft.write_partition(&key(0), &write).unwrap();
     draft.own_acls(&mirror, [rule("t")], 1).unwrap();
-    let records = draft.into_records();
+    let records = draft.finish();
     commit(&mut shard, &mut log, records);
-    assert_eq!(shard.len(), 6);
+    assert_eq!(shard.states().count(), 6);
     let mut draft = Draft::new(&shard);
     draft.forget_mirror(&mirror);
-    let records = draft.into_records();
+    let records = draft.finish();
     assert_eq!(records.len(), 5);
     commit(&mut shard, &mut log, records);
-    let left: Vec<_> = shard.iter().map(|(key, _)| key.clone()).collect();
+    let left: Vec<_> = shard.states().map(|(key, _)| key.clone()).collect();
     assert_eq!(left, [StateKey::Mirror { mirror: other }]);
 }
 
@@ -510,7 +508,7 @@ fn copied_acls_belong_to_the_mirror_that_created_them_until_their_state_records_
     }
     draft.own_acls(&mirror, [rule("a"), rule("b")], 1).unwrap();
     draft.own_acls(&other, [rule("b")], 1).unwrap();
-    let records = draft.into_records();
+    let records = draft.finish();
     commit(&mut shard, &mut log, records);
     let mut draft = Draft::new(&shard);
     assert_eq!(
@@ -521,7 +519,7 @@ fn copied_acls_belong_to_the_mirror_that_created_them_until_their_state_records_
     draft.delete_mirror(&other, false).unwrap();
     let refused = draft.own_acls(&other, [rule("a")], 1);
     assert_eq!(refused, Err(Refusal::UnknownMirror));
-    let records = draft.into_records();
+    let records = draft.finish();
     commit(&mut shard, &mut log, records);
     let owned = |mirror| shard.copied_acls(mirror).cloned().collect::<Vec<_>>();
     assert_eq!(
@@ -551,7 +549,7 @@ fn the_first_source_cluster_id_stays_stored_unless_another_is_confirmed() {
             (pinned, settings)
         );
     }
-    assert_eq!(draft.into_records().len(), 4);
+    assert_eq!(draft.finish().len(), 4);
 }
 
 #[derive(Clone, Debug)]
@@ -625,11 +623,11 @@ proptest! {
                     Request::Forget => draft.forget_mirror(&mirror),
                 }
             }
-            let records = draft.into_records();
+            let records = draft.finish();
             let replay = |log: &[StateRecord]| {
                 let mut shard = Shard::default();
                 for (offset, record) in log.iter().enumerate() {
-                    shard.apply_record(i64::try_from(offset).unwrap(), record.clone());
+                    shard.apply(i64::try_from(offset).unwrap(), record.clone());
                 }
                 shard
             };
@@ -678,14 +676,14 @@ fn a_stopped_topic_stays_recorded_after_its_mirror_is_deleted() {
     }
     for _ in 0..2 {
         draft.forget_mirror(&mirror);
-        let records = draft.into_records();
+        let records = draft.finish();
         commit(&mut shard, &mut log, records);
         draft = Draft::new(&shard);
     }
     let found = shard.stopped_topic(&stopped).unwrap();
     assert_eq!((&found.mirror, found.destination_topic_id), (&mirror, id));
     assert_eq!(shard.stopped_topic(&mirrored), None);
-    assert_eq!(shard.len(), 1);
+    assert_eq!(shard.states().count(), 1);
 }
 
 #[test]

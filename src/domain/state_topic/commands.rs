@@ -7,8 +7,6 @@
 
 use std::sync::Arc;
 
-use super::state::DesiredState;
-use super::values::TopicValue;
 use crate::types::TopicId;
 
 /// The topics that a command record is about.
@@ -84,12 +82,6 @@ impl Commands {
             stored_generation: self.generation().max(generation),
             ..self
         }
-    }
-
-    /// True if the mirror is still in the turn in which it applied its config overrides. `record`
-    /// is its state record of the topic.
-    pub fn holds(&self, record: &TopicValue) -> bool {
-        self.was_held && self.turn == record.turn && record.desired != DesiredState::Stopped
     }
 }
 

@@ -21,7 +21,6 @@ pub mod permit;
 pub mod retention;
 pub mod route;
 pub mod selection;
-pub mod shard_record;
 pub mod short_id;
 pub mod size_limit;
 pub mod source_watch;

@@ -1,5 +1,5 @@
 //! The table of all kinds of notes, and the keys by which notes are found. A new kind needs a row
-//! here, and a codec in `wire/note_record` if its value type has none yet.
+//! here, and a codec in `wire/state_record/notes` if its value type has none yet.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -27,7 +27,7 @@ use crate::access::quotas::QuotaValue;
 use crate::side::Side;
 
 // Each row has the name, the value type, the record type in the state topic, and the lifetime. The
-// notes of one change are written in the order of their rows. A released number is never reused.
+// notes of one change are written in the order of their rows. A number is never reused.
 notes! {
     /// The topic is gone from the clusters, or will not be mirrored again. All its state records
     /// are being removed, and this note last.
@@ -192,40 +192,4 @@ pub struct NoteKey {
     pub kind: NoteKind,
     pub mirror: Arc<str>,
     pub topic: Arc<str>,
-}
-
-/// The notes of one kind that a mirror has, by topic.
-pub fn notes_of<'n>(
-    notes: &'n BTreeMap<NoteKey, Note>,
-    kind: NoteKind,
-    mirror: &Arc<str>,
-) -> impl Iterator<Item = (&'n Arc<str>, &'n Note)> {
-    notes
-        .range(kind.of_mirror(mirror)..)
-        .take_while(move |(key, _)| key.kind == kind && key.mirror == *mirror)
-        .map(|(key, note)| (&key.topic, note))
-}
-
-/// The notes of one kind about a topic, by mirror.
-pub fn notes_about<'n>(
-    notes: &'n BTreeMap<NoteKey, Note>,
-    kind: NoteKind,
-    topic: &Arc<str>,
-) -> BTreeMap<Arc<str>, &'n Note> {
-    let mut by_mirror = BTreeMap::new();
-
-    // This function is called for every partition. So the search jumps from mirror to mirror, and
-    // does not visit the notes of other topics.
-    let mut from = kind.of(&Arc::default(), &Arc::default());
-    while let Some((first, _)) = notes.range(&from..).next()
-        && first.kind == kind
-    {
-        if let Some(note) = notes.get(&kind.of(&first.mirror, topic)) {
-            by_mirror.insert(Arc::clone(&first.mirror), note);
-        }
-        // Jump to the next mirror. No name sorts between a name and the same name followed by a
-        // NUL.
-        from.mirror = format!("{}\0", first.mirror).into();
-    }
-    by_mirror
 }

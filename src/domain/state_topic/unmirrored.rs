@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::values::TopicValue;
 use crate::side::BySide;
 use crate::types::TopicId;
 
@@ -85,13 +84,6 @@ pub struct LeftFence {
 }
 
 impl LeftFence {
-    pub fn of(record: &TopicValue) -> Self {
-        Self {
-            denies_all_users: record.write_denied,
-            principals: record.write_fences.denied.clone(),
-        }
-    }
-
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

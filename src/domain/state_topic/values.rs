@@ -1,5 +1,6 @@
-//! The keys and values of the main records in the state topic: mirrors, topics, partitions, copied
-//! ACLs, and the coordinator of each state topic partition. The `wire` crate encodes them.
+//! The keys and values of the records in the state topic: mirrors, topics, partitions, copied ACLs,
+//! notes, command records, and the coordinator of each state topic partition. The `wire` crate
+//! encodes them.
 //!
 //! While a topic is mirrored, truemirror holds some of its configs on the destination. The topic's
 //! record has the values that a stop restores.
@@ -14,14 +15,17 @@ use crate::access::acls::AclRule;
 use crate::fill::FillStage;
 use crate::reasons::{Code, Reason};
 use crate::side::BySide;
+use crate::state_topic::commands::{Commands, CommandsKey};
 pub use crate::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
 pub use crate::state_topic::leader_epochs::{LeaderEpochs, Origin, Raise};
+use crate::state_topic::notes::{Note, NoteKey};
 pub use crate::state_topic::source_watch::{
     LateProducer, LateWrites, SourceWatch, WatchedPartition,
 };
 use crate::state_topic::state::{DesiredState, PartitionState};
 pub use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use crate::state_topic::turn::History;
+use crate::state_topic::unmirrored::LeftFence;
 use crate::types::{LeaderEpoch, TopicId, TopicPartition};
 
 /// Required configs of the state topic.
@@ -94,8 +98,14 @@ impl fmt::Display for MirrorPartition {
 }
 
 /// The key of a state record. The type numbers are those in the encoded key.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+///
+/// Notes and command records sort first, because they are written and restored before the states.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StateKey {
+    /// Each kind of note has its own type.
+    Note(NoteKey),
+    /// Type 40: a site's last switch or failover.
+    Commands(CommandsKey),
     /// Type 0: the coordinator of this state topic partition.
     Coordinator,
     /// Type 1: the offset at which a partition was stopped.
@@ -139,9 +149,16 @@ pub enum StateKey {
 }
 
 impl StateKey {
+    /// False for a note and for a command record.
+    pub fn is_state(&self) -> bool {
+        !matches!(self, Self::Note(_) | Self::Commands(_))
+    }
+
     /// The mirror whose deletion removes this state record; `None` for one that outlives mirrors.
     pub fn mirror(&self) -> Option<&Arc<str>> {
         match self {
+            Self::Note(key) => (!key.kind.lifetime().outlives_mirror()).then_some(&key.mirror),
+            Self::Commands(key) => Some(&key.mirror),
             Self::Coordinator | Self::StoppedTopic { .. } => None,
             Self::LastMirrorEpochs(key) | Self::Partition(key) | Self::History(key) => {
                 Some(&key.mirror)
@@ -428,6 +445,12 @@ impl TopicValue {
         self.is_copied() && !self.restored_configs.is_empty()
     }
 
+    /// True if the mirror is still in the turn in which it applied its config overrides. `commands`
+    /// is its command record of the topic.
+    pub fn is_held_in_turn(&self, commands: &Commands) -> bool {
+        commands.was_held && commands.turn == self.turn && self.desired != DesiredState::Stopped
+    }
+
     /// True for a partition that was added while the topic was mirrored. Consumers of the copy may
     /// read it from its first offset on.
     pub fn has_added(&self, partition: i32) -> bool {
@@ -457,6 +480,14 @@ impl TopicValue {
     /// True while an ACL of the mirror denies Write at the destination.
     pub(crate) fn denies_writes(&self) -> bool {
         self.write_denied || !self.write_fences.denied.is_empty()
+    }
+
+    /// The mirror's ACLs that deny Write at the destination.
+    pub fn left_fence(&self) -> LeftFence {
+        LeftFence {
+            denies_all_users: self.write_denied,
+            principals: self.write_fences.denied.clone(),
+        }
     }
 
     /// True for a stopped topic that still has config overrides or an ACL that denies Write. These
@@ -552,6 +583,10 @@ pub struct CopiedAclValue {
 /// The value of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateValue {
+    /// Of [`StateKey::Note`].
+    Note(Note),
+    /// Of [`StateKey::Commands`].
+    Commands(Commands),
     /// Of [`StateKey::Coordinator`].
     Coordinator(CoordinatorValue),
     /// Of [`StateKey::LastMirrorEpochs`].
@@ -577,7 +612,9 @@ impl StateValue {
     /// another of its key is out of date.
     pub fn state_epoch(&self) -> Option<i32> {
         match self {
-            Self::Coordinator(_)
+            Self::Note(_)
+            | Self::Commands(_)
+            | Self::Coordinator(_)
             | Self::LastMirrorEpochs(_)
             | Self::StoppedTopic(_)
             | Self::History(_)
@@ -597,6 +634,15 @@ pub struct StateRecord {
     pub key: StateKey,
     /// The value; `None` removes the key.
     pub value: Option<StateValue>,
+}
+
+impl StateRecord {
+    pub fn note(key: NoteKey, note: Option<Note>) -> Self {
+        Self {
+            key: StateKey::Note(key),
+            value: note.map(StateValue::Note),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use truemirror_domain::failback::snapshot;
 use truemirror_domain::shard::{Draft, Shard};
 use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::values::{
     MirrorValue, StateKey, StateRecord, StateValue, TopicValue,
 };
@@ -65,9 +64,23 @@ impl Stored {
         let mut draft = Draft::new(&shard);
         let outcome = decision(&mut draft);
 
-        for record in draft.finish() {
-            match record {
-                ShardRecord::State(StateRecord { value, .. }) => {
+        for StateRecord { key, value } in draft.finish() {
+            match key {
+                StateKey::Commands(key) => {
+                    let commands = value.map(|value| match value {
+                        StateValue::Commands(commands) => commands,
+                        other => panic!("an unexpected record: {other:?}"),
+                    });
+                    match key.scope {
+                        Scope::NewTopics => self.new_topics = commands,
+                        Scope::Topic(_) => self.commands = commands,
+                    }
+                }
+                StateKey::Note(key) => {
+                    assert_eq!(key.kind, NoteKind::Chosen);
+                    self.is_chosen = value.is_some();
+                }
+                _ => {
                     self.record = value.map(|value| match value {
                         StateValue::Topic(topic) => TopicValue {
                             state_epoch: 0,
@@ -75,14 +88,6 @@ impl Stored {
                         },
                         other => panic!("an unexpected record: {other:?}"),
                     });
-                }
-                ShardRecord::Commands(key, commands) => match key.scope {
-                    Scope::NewTopics => self.new_topics = commands,
-                    Scope::Topic(_) => self.commands = commands,
-                },
-                ShardRecord::Note(key, note) => {
-                    assert_eq!(key.kind, NoteKind::Chosen);
-                    self.is_chosen = note.is_some();
                 }
             }
         }
@@ -106,17 +111,21 @@ impl Stored {
             },
             value: self.record.clone().map(StateValue::Topic),
         };
+        let commands = |scope: Scope, commands: Option<Commands>| StateRecord {
+            key: StateKey::Commands(scope.of(&MIRROR)),
+            value: commands.map(StateValue::Commands),
+        };
         let chosen = self.is_chosen.then_some(Note::Chosen);
 
         let mut shard = Shard::default();
         for record in [
-            mirror.into(),
-            topic.into(),
-            ShardRecord::Commands(Scope::Topic(Arc::clone(&TOPIC)).of(&MIRROR), self.commands),
-            ShardRecord::Commands(Scope::NewTopics.of(&MIRROR), self.new_topics),
-            ShardRecord::Note(NoteKind::Chosen.of(&MIRROR, &TOPIC), chosen),
+            mirror,
+            topic,
+            commands(Scope::Topic(Arc::clone(&TOPIC)), self.commands),
+            commands(Scope::NewTopics, self.new_topics),
+            StateRecord::note(NoteKind::Chosen.of(&MIRROR, &TOPIC), chosen),
         ] {
-            shard.apply_record(0, record);
+            shard.apply(0, record);
         }
         shard
     }
@@ -140,7 +149,7 @@ impl Stored {
     /// True if the topic is being mirrored, and truemirror has applied its config overrides to it.
     pub(super) fn was_held(&self) -> bool {
         let both = self.commands.zip(self.record.as_ref());
-        both.is_some_and(|(commands, record)| commands.holds(record))
+        both.is_some_and(|(commands, record)| record.is_held_in_turn(&commands))
     }
 
     pub(super) fn is_copying(&self) -> bool {

@@ -5,14 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use truemirror_domain::fill::FillStage;
-use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{
     MirrorPartition, PartitionValue, StateKey, StateRecord, StateValue,
 };
 use truemirror_domain::types::BatchHeader;
 use truemirror_wire::batch::Batches;
-use truemirror_wire::shard_record;
+use truemirror_wire::state_record;
 
 use super::applications::number;
 use crate::kafka::log::records;
@@ -57,11 +56,8 @@ impl Watch {
             let batches = Batches::new(bytes, usize::MAX).map(Result::unwrap);
             for batch in batches.filter(|batch| !batch.header.has(BatchHeader::CONTROL)) {
                 for record in records(&batch) {
-                    if let ShardRecord::State(record) =
-                        shard_record::decode(record.key.as_ref(), record.value.as_ref()).unwrap()
-                    {
-                        self.take(record);
-                    }
+                    let (key, value) = (record.key.as_ref(), record.value.as_ref());
+                    self.take(state_record::decode(key, value).unwrap());
                 }
             }
         }

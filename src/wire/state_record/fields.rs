@@ -22,7 +22,7 @@ pub(super) const STOPPED_TOPIC: i16 = 6;
 pub(super) const HISTORY: i16 = 7;
 
 /// The version of every value that is written here.
-pub(crate) const VERSION: i16 = 0;
+pub(super) const VERSION: i16 = 0;
 
 pub(crate) const KEY: Layout = Layout {
     version: VERSION,

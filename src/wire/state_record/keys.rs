@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use truemirror_domain::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::values::{MirrorPartition, StateKey};
 use truemirror_domain::types::TopicPartition;
 
+use super::commands::{self, COMMANDS};
 use super::error::StateRecordError;
 use super::fields::{
     COORDINATOR, COPIED_ACL, CopiedAclKey, HISTORY, KEY, LAST_MIRROR_EPOCHS, MIRROR, MirrorKey,
@@ -22,6 +24,11 @@ pub(super) fn encode(key: &StateKey) -> Result<Bytes, EncodeError> {
     let mut w = Writer::new();
 
     match key {
+        StateKey::Note(key) => {
+            put(&mut w, key.kind.type_id(), &key.mirror);
+            key.topic.encode(KEY, &mut w);
+        }
+        StateKey::Commands(key) => put(&mut w, COMMANDS, &commands::key_fields(key)),
         StateKey::Coordinator => w.put_i16(COORDINATOR),
         StateKey::LastMirrorEpochs(key) => put_partition(&mut w, LAST_MIRROR_EPOCHS, key),
         StateKey::History(key) => put_partition(&mut w, HISTORY, key),
@@ -81,7 +88,13 @@ pub(super) fn decode(bytes: Bytes) -> Result<(i16, StateKey), StateRecordError> 
             StateKey::Group { mirror, key }
         }
         COPIED_ACL => acl_key(CopiedAclKey::decode(KEY, &mut r)?)?,
-        other => return Err(StateRecordError::UnknownType(other)),
+        COMMANDS => StateKey::Commands(commands::key(Field::decode(KEY, &mut r)?)),
+        other => {
+            let kind = NoteKind::from_type_id(other).ok_or(StateRecordError::UnknownType(other))?;
+            let mirror = Field::decode(KEY, &mut r)?;
+            let topic = Field::decode(KEY, &mut r)?;
+            StateKey::Note(kind.of(&mirror, &topic))
+        }
     };
 
     r.finish()?;

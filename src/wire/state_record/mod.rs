@@ -1,22 +1,23 @@
-//! Encodes and decodes the core records of the state topic: those of mirrors, topics and
-//! partitions. `domain` applies the records.
+//! Encodes and decodes the records of the state topic. `domain` applies them.
 //!
 //! As in Kafka's coordinator records, a key is an int16 type and fields in the classic layout. A
 //! value is an int16 version and fields in the flexible layout, whose tags allow later additions.
 
+mod commands;
 mod error;
 mod fields;
 mod keys;
+mod notes;
 mod values;
+mod versioned;
 
 use bytes::Bytes;
-use truemirror_domain::state_topic::values::StateRecord;
+use truemirror_domain::state_topic::values::{StateKey, StateRecord, StateValue};
 
 pub use self::error::StateRecordError;
 pub use self::fields::*;
 pub use self::values::{data_loss, divergence};
-use crate::bounded::{EncodeError, Reader, Writer};
-use crate::schema::Field;
+use crate::bounded::EncodeError;
 pub use crate::watch_record::{LateProducerFields, SourceWatchFields, WatchedPartitionFields};
 
 /// Encodes the key and the value of a state record. A tombstone has no value.
@@ -36,32 +37,15 @@ pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<StateRecord,
     let key = key.cloned().ok_or(StateRecordError::NoKey)?;
     let (type_id, key) = keys::decode(key)?;
 
-    let value = value.map(|bytes| values::decode(type_id, bytes.clone()));
-    Ok(StateRecord {
-        key,
-        value: value.transpose()?,
-    })
-}
-
-/// Encodes a value, with its version number, for the record types that other modules define.
-pub(crate) fn encode_fields(fields: &impl Field) -> Result<Bytes, EncodeError> {
-    let mut value = Writer::new();
-    value.put_i16(VERSION);
-    fields.encode(VALUE, &mut value);
-    value.into_bytes()
-}
-
-/// Reads a value of [`encode_fields`].
-pub(crate) fn decode_fields<F: Field>(type_id: i16, value: &Bytes) -> Result<F, StateRecordError> {
-    let mut value = Reader::new(value.clone());
-    let version = value.i16()?;
-    if version != VERSION {
-        return Err(StateRecordError::NewerVersion { type_id, version });
-    }
-
-    let fields = F::decode(VALUE, &mut value)?;
-    value.finish()?;
-    Ok(fields)
+    let value = match (&key, value) {
+        (_, None) => None,
+        (StateKey::Note(key), Some(bytes)) => notes::decode(key.kind, bytes)?.map(StateValue::Note),
+        (StateKey::Commands(_), Some(bytes)) => {
+            Some(StateValue::Commands(commands::decode(bytes)?))
+        }
+        (_, Some(bytes)) => Some(values::decode(type_id, bytes.clone())?),
+    };
+    Ok(StateRecord { key, value })
 }
 
 #[cfg(test)]
@@ -281,9 +265,9 @@ mod tests {
         newer[1] = 99;
         for (key, value, wanted) in [
             (
-                Some(Bytes::from_static(b"\x00\x63rest")),
+                Some(Bytes::from_static(b"\x03\xe7rest")),
                 value.clone(),
-                "record of type 99, which this version does not know",
+                "record of type 999, which this version does not know",
             ),
             (
                 Some(key),

@@ -20,6 +20,7 @@ use super::fields::{
     LAST_MIRROR_EPOCHS, LastMirrorEpochsFields, MIRROR, MirrorFields, PARTITION, PartitionFields,
     STOPPED_TOPIC, StoppedTopicFields, TOPIC, TopicFields, VALUE, VERSION,
 };
+use super::{commands, notes};
 use crate::bounded::{EncodeError, Reader, Writer};
 use crate::group_record::{self, COMMITS, CONFIGS, INHERITED};
 use crate::history_record::HistoryFields;
@@ -32,6 +33,8 @@ pub(super) fn encode(value: &StateValue) -> Result<Bytes, EncodeError> {
     w.put_i16(VERSION);
 
     match value {
+        StateValue::Note(note) => return notes::encode(note),
+        StateValue::Commands(value) => commands::to_fields(value).encode(VALUE, &mut w),
         StateValue::Coordinator(value) => coordinator_fields(value).encode(VALUE, &mut w),
         StateValue::LastMirrorEpochs(value) => last_epochs_fields(value).encode(VALUE, &mut w),
         StateValue::Partition(value) => partition_fields(value).encode(VALUE, &mut w),

@@ -9,9 +9,8 @@ use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
-use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::values::{StateKey, StateValue};
-use truemirror_wire::shard_record;
+use truemirror_wire::state_record;
 
 /// State partitions of [`config`](crate::support::daemon::config).
 pub(crate) const STATE_PARTITIONS: i32 = 4;
@@ -48,12 +47,7 @@ pub(crate) fn assert_single_writer(bootstrap: &str, topic: &str) -> usize {
     for partition in 0..STATE_PARTITIONS {
         let mut epochs: BTreeMap<StateKey, i32> = BTreeMap::new();
         for (key, value) in state_log(bootstrap, topic, partition) {
-            // Notes have no state epoch.
-            let ShardRecord::State(record) =
-                shard_record::decode(key.as_ref(), value.as_ref()).unwrap()
-            else {
-                continue;
-            };
+            let record = state_record::decode(key.as_ref(), value.as_ref()).unwrap();
             let Some(epoch) = record.value.as_ref().and_then(StateValue::state_epoch) else {
                 continue;
             };

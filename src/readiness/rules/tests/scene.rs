@@ -14,7 +14,6 @@ use truemirror_domain::seen::{Readings, Seen, Unread};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::{DifferenceKind, NotedDifference, Subject};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
-use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{
     MirrorPartition, MirrorValue, PartitionValue, StateKey, StateRecord, StateValue, TopicValue,
@@ -67,7 +66,7 @@ pub(super) struct Scene {
     pub(super) mirror: MirrorValue,
     pub(super) topic: TopicValue,
     pub(super) partition: PartitionValue,
-    pub(super) records: Vec<ShardRecord>,
+    pub(super) records: Vec<StateRecord>,
     pub(super) active: BySide<TopicNames>,
 }
 
@@ -130,11 +129,11 @@ fn cluster(side: Side, name: &str) -> ClusterFacts {
     }
 }
 
-pub(super) fn record(key: StateKey, value: StateValue) -> ShardRecord {
-    ShardRecord::State(StateRecord {
+pub(super) fn record(key: StateKey, value: StateValue) -> StateRecord {
+    StateRecord {
         key,
         value: Some(value),
-    })
+    }
 }
 
 impl Scene {
@@ -296,7 +295,7 @@ impl Scene {
 
     pub(super) fn note_about(&mut self, topic: &str, note: Note) {
         let key = note.kind().of(&"m".into(), &topic.into());
-        self.records.push(ShardRecord::Note(key, Some(note)));
+        self.records.push(StateRecord::note(key, Some(note)));
     }
 
     /// Records in the state topic that a difference between the clusters has persisted.
@@ -318,7 +317,7 @@ impl Scene {
         };
 
         let key = NoteKind::Differences.of_mirror(&"m".into());
-        self.records.push(ShardRecord::Note(
+        self.records.push(StateRecord::note(
             key,
             Some(Note::Differences([(subject, noted)].into())),
         ));

@@ -18,13 +18,13 @@ use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::permit::{Grantor, RepairPermit};
 use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::selection::SelectionNote;
-use truemirror_domain::state_topic::shard_record::ShardRecord;
 use truemirror_domain::state_topic::size_limit::{RaisedLimit, RaisedRetention, SuspendedLimit};
+use truemirror_domain::state_topic::values::StateRecord;
 use truemirror_domain::types::TopicId;
 
 use super::numbers::Numbers;
 use super::*;
-use crate::shard_record;
+use crate::state_record;
 
 /// Examples of the notes that are stored as numbers, each with its record type and those
 /// numbers.
@@ -258,28 +258,25 @@ fn the_stored_bytes_of_each_kind_of_note_never_change() {
 
     let mut lines = Vec::new();
     for (note, type_id) in examples {
-        let key = note.kind().of(&"m".into(), &"t".into());
-        let (_, value) = encode(&key, Some(&note)).unwrap();
-        lines.push(format!("{type_id} {:?} {:x}\n", key.kind, value.unwrap()));
+        let value = encode(&note).unwrap();
+        lines.push(format!("{type_id} {:?} {value:x}\n", note.kind()));
     }
     lines.sort();
     assert_eq!(lines.concat(), include_str!("stored_values.txt"));
 }
 
 #[test]
-fn newer_state_records_round_trip_and_older_versions_see_an_unknown_record_type() {
+fn notes_round_trip_with_their_own_record_types() {
     for (note, type_id) in all_examples() {
         let key = note.kind().of(&"m".into(), &"t".into());
         for note in [None, Some(note)] {
-            let record = ShardRecord::Note(key.clone(), note);
-            let (key, value) = shard_record::encode(&record).unwrap();
+            let record = StateRecord::note(key.clone(), note);
+            let (key, value) = state_record::encode(&record).unwrap();
             assert_eq!(*key, [0, type_id, 0, 1, b'm', 0, 1, b't']);
             assert_eq!(
-                shard_record::decode(Some(&key), value.as_ref()).unwrap(),
+                state_record::decode(Some(&key), value.as_ref()).unwrap(),
                 record
             );
-            let released = state_record::decode(Some(&key), value.as_ref());
-            assert!(matches!(released, Err(StateRecordError::UnknownType(_))));
         }
     }
 }

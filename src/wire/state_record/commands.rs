@@ -11,11 +11,10 @@ use truemirror_domain::state_topic::commands::{
 };
 
 use self::fields::{CommandsFields, KeyFields};
-use crate::bounded::{EncodeError, Reader, Writer};
-use crate::schema::Field;
-use crate::state_record::{KEY, StateRecordError, decode_fields, encode_fields};
+use super::error::StateRecordError;
+use super::versioned::decode_fields;
 
-pub(crate) const COMMANDS: i16 = 40;
+pub(super) const COMMANDS: i16 = 40;
 
 const NO_TIME: i64 = -1;
 const NO_TURN: i32 = -1;
@@ -67,46 +66,28 @@ mod fields {
     }
 }
 
-pub(crate) fn encode(
-    key: &CommandsKey,
-    value: Option<&Commands>,
-) -> Result<(Bytes, Option<Bytes>), EncodeError> {
-    let fields = KeyFields {
+pub(super) fn key_fields(key: &CommandsKey) -> KeyFields {
+    KeyFields {
         mirror_name: Arc::clone(&key.mirror),
         topic_name: match &key.scope {
             Scope::NewTopics => None,
             Scope::Topic(topic) => Some(Arc::clone(topic)),
         },
-    };
-    let mut key = Writer::new();
-    key.put_i16(COMMANDS);
-    fields.encode(KEY, &mut key);
-
-    let value = value.map(|commands| encode_fields(&to_fields(commands)));
-    Ok((key.into_bytes()?, value.transpose()?))
+    }
 }
 
-pub(crate) fn decode(
-    key: &Bytes,
-    value: Option<&Bytes>,
-) -> Result<(CommandsKey, Option<Commands>), StateRecordError> {
-    let mut key = Reader::new(key.clone());
-    key.i16()?;
-    let fields = KeyFields::decode(KEY, &mut key)?;
-    key.finish()?;
-    let key = CommandsKey {
+pub(super) fn key(fields: KeyFields) -> CommandsKey {
+    CommandsKey {
         mirror: fields.mirror_name,
         scope: fields.topic_name.map_or(Scope::NewTopics, Scope::Topic),
-    };
-
-    let Some(value) = value else {
-        return Ok((key, None));
-    };
-    let fields: CommandsFields = decode_fields(COMMANDS, value)?;
-    Ok((key, Some(from_fields(&fields))))
+    }
 }
 
-fn to_fields(commands: &Commands) -> CommandsFields {
+pub(super) fn decode(value: &Bytes) -> Result<Commands, StateRecordError> {
+    Ok(from_fields(&decode_fields(COMMANDS, value)?))
+}
+
+pub(super) fn to_fields(commands: &Commands) -> CommandsFields {
     let own = commands.own;
     CommandsFields {
         turn: commands.turn,
@@ -150,14 +131,14 @@ fn from_fields(fields: &CommandsFields) -> Commands {
 
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::state_topic::shard_record::ShardRecord;
+    use truemirror_domain::state_topic::values::{StateKey, StateRecord, StateValue};
     use truemirror_domain::types::TopicId;
 
     use super::*;
-    use crate::{shard_record, state_record};
+    use crate::state_record;
 
     #[test]
-    fn switch_and_failover_records_round_trip_and_older_versions_see_an_unknown_record_type() {
+    fn switch_and_failover_records_round_trip_with_their_own_record_type() {
         let promoted = Commands {
             turn: 3,
             topic_id: TopicId([7; 16]),
@@ -177,19 +158,17 @@ mod tests {
         ];
         for (scope, bytes) in keys {
             for commands in [None, Some(Commands::default()), Some(promoted)] {
-                let record = ShardRecord::Commands(scope.clone().of(&"m".into()), commands);
-                let (key, value) = shard_record::encode(&record).unwrap();
+                let record = StateRecord {
+                    key: StateKey::Commands(scope.clone().of(&"m".into())),
+                    value: commands.map(StateValue::Commands),
+                };
+                let (key, value) = state_record::encode(&record).unwrap();
 
                 assert_eq!(key, bytes);
                 assert_eq!(
-                    shard_record::decode(Some(&key), value.as_ref()).unwrap(),
+                    state_record::decode(Some(&key), value.as_ref()).unwrap(),
                     record
                 );
-                let released = state_record::decode(Some(&key), value.as_ref());
-                assert!(matches!(
-                    released,
-                    Err(StateRecordError::UnknownType(COMMANDS))
-                ));
             }
         }
     }
