@@ -95,20 +95,17 @@ decisions! {
         draft.forget_acls(mirror, rules)
     }
 
-    /// Records that the ACLs which deny Write to these topics are truemirror's. Returns the topics
-    /// for which that was recorded. See `Draft::own_denials`.
-    fn own_denials(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
-        draft.own_denials(mirror, topics)
-    }
-
-    /// Reverses `own_denials` for these topics.
-    fn forget_denials(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> () {
-        draft.forget_denials(mirror, topics)
-    }
-
     /// Writes the state record of a topic, before the mirror works on the topic.
     fn remember_topic(draft, mirror: Arc<str>, topic: Arc<str>, value: TopicValue) -> () {
         draft.remember_topic(mirror, &topic, value)
+    }
+
+    /// Records the ID of a destination topic, and whether truemirror is recreating it. See
+    /// `Draft::mark_topic`.
+    fn mark_topic(
+        draft, mirror: Arc<str>, topic: Arc<str>, ids: BySide<TopicId>, recreating: bool
+    ) -> bool {
+        draft.mark_topic(mirror, &topic, ids.source, ids.destination, recreating)
     }
 
     /// Assigns a topic to the mirror, unless the mirror has already started on it.

@@ -40,29 +40,15 @@ struct RecordedTurns {
     of_topic: Option<AuthoredTurn>,
 }
 
-/// The IDs of the source and destination topics of a turn.
-fn ids_of(history: &History) -> BySide<TopicId> {
-    let (source, destination) = history.ids();
-    BySide {
-        source,
-        destination,
-    }
-}
-
 impl Earlier<'_> {
     /// Returns, for each partition, which records both logs have in common, according to the newest
     /// turn between these topic IDs.
     pub fn shared(
         &self,
         topic: &Arc<str>,
-        source: TopicId,
-        destination: TopicId,
+        ids: BySide<TopicId>,
         partitions: i32,
     ) -> Vec<CommonRecords> {
-        let ids = BySide {
-            source,
-            destination,
-        };
         let mut turns = self.find_turns(topic, ids, 0..partitions);
         (0..partitions)
             .map(|index| self.common_records(&mut turns, topic, index))
@@ -120,21 +106,16 @@ impl Earlier<'_> {
     pub fn renewed(
         &self,
         partition: &TopicPartition,
-        ids: (TopicId, TopicId),
+        ids: BySide<TopicId>,
         known: CommonRecords,
     ) -> CommonRecords {
-        let (source, destination) = ids;
-        let ids = BySide {
-            source,
-            destination,
-        };
         let topic = &partition.topic;
         let index = partition.partition;
         let mut turns = self.find_turns(topic, ids, index..index.saturating_add(1));
 
-        let reverse = known.newest_turn.filter(|fact| {
-            fact.author == Author::Reverse && ids_of(&fact.history) == ids.reversed()
-        });
+        let reverse = known
+            .newest_turn
+            .filter(|fact| fact.author == Author::Reverse && fact.history.ids() == ids.reversed());
         turns.by_partition.entry(index).or_default().extend(reverse);
         self.common_records(&mut turns, topic, index)
     }
@@ -158,7 +139,7 @@ impl Earlier<'_> {
             .filter(|turn| turn.author == Author::Reverse);
         for AuthoredTurn { history, .. } in of_other_direction {
             let copy_start = self.there.map_or(0, |(there, _)| {
-                there.first_offset(&key.partition, ids_of(history))
+                there.first_offset(&key.partition, history.ids())
             });
             // This reverse mirror skipped all old records and never copied a new one, so the two
             // logs have no record in common. The recorded leader epoch serves to detect that the
@@ -229,9 +210,8 @@ impl RecordedTurns {
         partitions: &Range<i32>,
         author_of: impl Fn(Option<&Arc<str>>) -> Author,
     ) {
-        let id_pair = (ids.source, ids.destination);
         let mut add_turn = |index, history: History, author| {
-            if ids_of(&history) == ids && partitions.contains(&index) {
+            if history.ids() == ids && partitions.contains(&index) {
                 let facts = self.by_partition.entry(index).or_default();
                 facts.push(AuthoredTurn { history, author });
             }
@@ -260,14 +240,14 @@ impl RecordedTurns {
                 let mut history = model.history(&key);
                 if history.is_none() && has_copied {
                     let last = model.last_mirror(&key);
-                    history = last.map(|last| History::of_last_mirror(id_pair, last));
+                    history = last.map(|last| History::of_last_mirror(ids, last));
                 }
                 let Some(history) = history else { continue };
 
                 // Our mirror has copied an earlier source topic into the destination topic, and was
                 // then stopped. Those records carry our producer IDs, but are not copies of the
                 // present source topic. So they count as the work of another mirror.
-                let copied = ids_of(&history);
+                let copied = history.ids();
                 let is_of_earlier_source =
                     copied.source != ids.source && copied.destination == ids.destination;
                 if author == Author::Itself && history.log_end.is_some() && is_of_earlier_source {
@@ -286,7 +266,7 @@ impl RecordedTurns {
             }
         }
 
-        let history = History::unknown(id_pair);
+        let history = History::unknown(ids);
         let of_topic = topic_author.map(|author| AuthoredTurn { history, author });
         self.of_topic = of_topic.or(self.of_topic);
     }
@@ -331,11 +311,15 @@ mod tests {
         fn stop(&mut self, mirror: &str, ids: (TopicId, TopicId), number: i32, copied_end: i64) {
             let mirror = mirror.into();
             let topic = "t".into();
+            let ids = BySide {
+                source: ids.0,
+                destination: ids.1,
+            };
             self.write(|draft| {
                 draft.remember_mirror(&mirror, &"cluster".into(), false, 0);
                 let value = TopicValue {
-                    source_topic_id: ids.0,
-                    destination_topic_id: ids.1,
+                    source_topic_id: ids.source,
+                    destination_topic_id: ids.destination,
                     ..TopicValue::default()
                 };
                 draft.remember_topic(&mirror, &topic, value);
@@ -369,7 +353,11 @@ mod tests {
             here: &at_b.model,
             there: Some((&at_a.model, &"b".into())),
         };
-        let shared = earlier.shared(&"t".into(), source, B, 2).into_iter();
+        let ids = BySide {
+            source,
+            destination: B,
+        };
+        let shared = earlier.shared(&"t".into(), ids, 2).into_iter();
         shared
             .map(|one| (one.shared_end, one.newest_turn.map(|turn| turn.author)))
             .collect()
@@ -385,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_the_common_records_is_kept_per_topic_id_pair_even_after_mirror_deletion() {
+    fn the_end_of_the_common_records_is_kept_per_topic_ids_even_after_mirror_deletion() {
         use Author::{Another, Itself, Reverse};
         let mut at_a = States::new();
         let mut at_b = States::new();

@@ -17,7 +17,6 @@ use truemirror_domain::state_topic::route;
 #[cfg(any(test, feature = "testing"))]
 use truemirror_domain::state_topic::values::StateRecord;
 use truemirror_domain::state_topic::values::{LastMirrorEpochsValue, PartitionValue};
-use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::membership::Membership;
 use truemirror_kafka::network::connect::Address;
@@ -346,22 +345,6 @@ impl Handle {
             );
         }
         outcome
-    }
-
-    /// Records the ID of a destination topic, and whether truemirror is recreating it. See
-    /// [`Draft::mark_topic`].
-    pub async fn mark_topic(
-        &self,
-        mirror: Arc<str>,
-        topic: Arc<str>,
-        ids: (TopicId, TopicId),
-        recreating: bool,
-    ) -> Result<bool, Unavailable> {
-        let (source, destination) = ids;
-        self.decide(&mirror, move |draft, mirror| {
-            draft.mark_topic(mirror, &topic, source, destination, recreating)
-        })
-        .await
     }
 }
 

@@ -307,6 +307,7 @@ pub fn write_of(partition: &WriteMirrorStatesPartition) -> Option<PartitionWrite
 #[cfg(test)]
 mod tests {
     use truemirror_domain::failback::history::History;
+    use truemirror_domain::side::BySide;
 
     use super::*;
 
@@ -322,7 +323,10 @@ mod tests {
         let writes = [
             PartitionWrite::default(),
             PartitionWrite {
-                history: Some(History::unknown((TopicId([1; 16]), TopicId([2; 16])))),
+                history: Some(History::unknown(BySide {
+                    source: TopicId([1; 16]),
+                    destination: TopicId([2; 16]),
+                })),
                 state: Some(PartitionState::Failed),
                 expected_state_epoch: Some(0),
                 error_message: Some("why".into()),

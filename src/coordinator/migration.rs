@@ -100,8 +100,7 @@ impl ReadModel {
         ids: BySide<TopicId>,
     ) -> Option<i64> {
         let turn = self.history(&MirrorPartition::new(mirror, &name.topic, name.partition))?;
-        let is_stop_of_topics =
-            turn.log_end.is_some() && turn.ids() == (ids.source, ids.destination);
+        let is_stop_of_topics = turn.log_end.is_some() && turn.ids() == ids;
         (is_stop_of_topics && self.is_switched(mirror, &name.topic)).then_some(turn.copied_end)
     }
 

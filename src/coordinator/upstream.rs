@@ -113,7 +113,7 @@ impl Upstream {
             here,
             there,
         };
-        let turns = earlier.shared(topic, ids.source, ids.destination, partitions);
+        let turns = earlier.shared(topic, ids, partitions);
         let successors = (0..).zip(turns).map(|(index, common)| {
             let mut states = ways_back.keys().filter_map(|name| {
                 let (model, _) = there?;

@@ -265,8 +265,7 @@ impl Previews {
             there: clusters.source_states.as_ref().zip(destination_id),
         };
         let topic_ids = topics.map(|topic| topic.topic_id);
-        let common_records =
-            earlier.shared(name, topic_ids.source, topic_ids.destination, partitions);
+        let common_records = earlier.shared(name, topic_ids, partitions);
         let compaction = earlier.compaction_notes(name, topic_ids);
 
         let subject = Subject {

@@ -252,11 +252,7 @@ impl Direction<'_, '_> {
         };
 
         let history = |partition: &TopicPartition, ids: BySide<TopicId>| {
-            let common = earlier.renewed(
-                partition,
-                (ids.source, ids.destination),
-                CommonRecords::default(),
-            );
+            let common = earlier.renewed(partition, ids, CommonRecords::default());
             let notes = earlier.compaction_notes(&partition.topic, ids);
             PartitionHistory {
                 common,

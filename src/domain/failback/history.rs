@@ -16,6 +16,7 @@
 
 use crate::failback::recreate::OnDivergence;
 use crate::records::align::CommonRecords;
+use crate::side::BySide;
 use crate::state_topic::state::PartitionState;
 pub use crate::state_topic::turn::{Author, AuthoredTurn, History};
 use crate::state_topic::values::{LastMirrorEpochsValue, PartitionValue};
@@ -24,7 +25,7 @@ use crate::types::{LeaderEpoch, TopicId};
 impl History {
     /// Builds a turn from the state of an older truemirror version, which stored only the log end
     /// of its stop. That version ended the log with one control record.
-    pub fn of_last_mirror(ids: (TopicId, TopicId), last: LastMirrorEpochsValue) -> Self {
+    pub fn of_last_mirror(ids: BySide<TopicId>, last: LastMirrorEpochsValue) -> Self {
         let log_end = last.last_mirror_offset.max(0);
         Self {
             copied_end: log_end.saturating_sub(1).max(0),
@@ -172,7 +173,7 @@ impl OwnTurn {
     /// `ends` has the offset below which the logs are equal, and the end of the destination's log.
     pub fn compared(
         &mut self,
-        ids: (TopicId, TopicId),
+        ids: BySide<TopicId>,
         common: CommonRecords,
         ends: (i64, i64),
         source_epoch: LeaderEpoch,
@@ -235,7 +236,7 @@ impl OwnTurn {
 
     /// The turn to record in the state topic. `None` if this owner compared topics other than
     /// `ids`, because a recreated topic has none of the compared records.
-    pub fn history(&self, ids: (TopicId, TopicId)) -> Option<History> {
+    pub fn history(&self, ids: BySide<TopicId>) -> Option<History> {
         self.turn.filter(|turn| turn.ids() == ids)
     }
 
@@ -244,7 +245,7 @@ impl OwnTurn {
     /// when the stop began.
     pub fn stopped(
         &self,
-        ids: (TopicId, TopicId),
+        ids: BySide<TopicId>,
         recorded: Option<History>,
         was_copying: bool,
         log_end: i64,
@@ -266,7 +267,7 @@ impl OwnTurn {
     /// It is based on the turn that an earlier owner has stored.
     fn turn_of_earlier_owner(
         &self,
-        ids: (TopicId, TopicId),
+        ids: BySide<TopicId>,
         recorded: Option<History>,
         was_copying: bool,
     ) -> History {
@@ -293,7 +294,10 @@ impl OwnTurn {
 mod tests {
     use super::*;
 
-    const IDS: (TopicId, TopicId) = (TopicId([1; 16]), TopicId([2; 16]));
+    const IDS: BySide<TopicId> = BySide {
+        source: TopicId([1; 16]),
+        destination: TopicId([2; 16]),
+    };
     const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
     fn history(number: i32, written_from: i64, copied_end: i64, log_end: Option<i64>) -> History {

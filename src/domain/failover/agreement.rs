@@ -17,8 +17,7 @@ pub fn is_in_turn(state: &PartitionValue, own_turn: Option<History>, ids: BySide
     use PartitionState::{EpochFencing, Mirroring, Paused, Pausing};
 
     // Older truemirror versions store no turn while they copy, so a missing turn counts as running.
-    let is_running =
-        |turn: History| turn.log_end.is_none() && turn.ids() == (ids.source, ids.destination);
+    let is_running = |turn: History| turn.log_end.is_none() && turn.ids() == ids;
     matches!(state.state, Mirroring | EpochFencing | Pausing | Paused)
         && own_turn.is_none_or(is_running)
 }
@@ -97,7 +96,7 @@ mod tests {
         let turn = |epoch, log_end| History {
             source_epoch: LeaderEpoch(epoch),
             log_end,
-            ..History::unknown((ids.source, ids.destination))
+            ..History::unknown(ids)
         };
         for (state, turn, ids, expected) in [
             (Mirroring, Some(turn(3, None)), ids, Some(LeaderEpoch(3))),

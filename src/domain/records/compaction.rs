@@ -88,7 +88,10 @@ mod tests {
                 written_from: 50,
                 copied_end: 100,
                 log_end,
-                ..History::unknown((A, B))
+                ..History::unknown(BySide {
+                    source: A,
+                    destination: B,
+                })
             };
             CommonRecords::of([AuthoredTurn { history, author }])
         };

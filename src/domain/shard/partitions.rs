@@ -229,6 +229,7 @@ pub fn last_mirror(epoch: LeaderEpoch, offset: i64) -> Option<LastMirrorEpochsVa
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::side::BySide;
     use crate::types::TopicId;
 
     fn write(state: Option<PartitionState>, fill_stage: Option<FillStage>) -> PartitionWrite {
@@ -274,7 +275,12 @@ mod tests {
 
     #[test]
     fn merging_two_writes_keeps_both_the_partition_state_and_the_stage_of_filling_holes() {
-        let history = |id| Some(History::unknown((TopicId([id; 16]), TopicId([9; 16]))));
+        let history = |id| {
+            Some(History::unknown(BySide {
+                source: TopicId([id; 16]),
+                destination: TopicId([9; 16]),
+            }))
+        };
         let stage = PartitionWrite {
             adopted_end: Some(5),
             history: history(1),

@@ -1,6 +1,7 @@
 //! The offsets of a partition's last turn, as the state topic stores them. From these,
 //! [`history`](crate::failback::history) works out which records both logs share at a failback.
 
+use crate::side::BySide;
 use crate::types::{LeaderEpoch, TopicId};
 
 /// The offsets of one turn of a partition.
@@ -27,11 +28,10 @@ pub struct History {
 
 impl History {
     /// A turn that has ended, and of which only the topic ids are known.
-    pub fn unknown(ids: (TopicId, TopicId)) -> Self {
-        let (source_topic_id, destination_topic_id) = ids;
+    pub fn unknown(ids: BySide<TopicId>) -> Self {
         Self {
-            source_topic_id,
-            destination_topic_id,
+            source_topic_id: ids.source,
+            destination_topic_id: ids.destination,
             number: 1,
             written_from: 0,
             copied_end: 0,
@@ -41,8 +41,11 @@ impl History {
     }
 
     /// The ids of the source topic and of the destination topic.
-    pub fn ids(&self) -> (TopicId, TopicId) {
-        (self.source_topic_id, self.destination_topic_id)
+    pub fn ids(&self) -> BySide<TopicId> {
+        BySide {
+            source: self.source_topic_id,
+            destination: self.destination_topic_id,
+        }
     }
 }
 

@@ -322,9 +322,7 @@ impl WatchJob {
                 // can be counted. It is `None` for a watch that begins in this round: the source is
                 // then reachable at the stop, whose result already reports those records.
                 let tail_start = record.source_watch.as_ref().map(|_| {
-                    let copy = model
-                        .history(&key)
-                        .filter(|copy| copy.ids() == (ids.source, ids.destination));
+                    let copy = model.history(&key).filter(|copy| copy.ids() == ids);
                     copy.map_or(0, |copy| copy.copied_end)
                 });
                 let mut watched = *watched;

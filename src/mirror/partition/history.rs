@@ -36,18 +36,14 @@ impl Partition {
         }
     }
 
-    /// The topic IDs, the source first.
-    pub(super) fn ids(&self) -> (TopicId, TopicId) {
-        (self.source_topic_id, self.destination_topic_id)
-    }
-
     /// Returns the offsets that both logs share according to the newest turn. Turns are stored in
     /// the state topics of both clusters. Those from the source's state topic come with the topic's
     /// entry in `cx.topics`.
     pub(crate) fn newest_turn(&self, cx: &Context) -> CommonRecords {
         let entry = cx.topics.topics.get(&self.name.topic);
         let of_entry = entry.map(|entry| entry.shared(self.name.partition));
-        let turn = earlier_turns(cx).renewed(&self.name, self.ids(), of_entry.unwrap_or_default());
+        let turn =
+            earlier_turns(cx).renewed(&self.name, self.topic_ids(), of_entry.unwrap_or_default());
         turn.with_state(self.recorded.value())
     }
 
@@ -80,7 +76,7 @@ impl Partition {
             _ => 0,
         };
 
-        let turns = earlier_turns(cx).shared(topic, ids.source, ids.destination, partitions);
+        let turns = earlier_turns(cx).shared(topic, ids, partitions);
         stopped_ends(&turns, cx.parts.config.policy.on_divergence)
     }
 
@@ -146,7 +142,7 @@ impl Partition {
         // Keep the source's leader epoch in the turn, because the queue may drop it. If this turn
         // copies no batch, that epoch is the reverse mirror's only proof that the records were
         // copied.
-        let ids = self.ids();
+        let ids = self.topic_ids();
         let newest_turn = self.newest_turn(cx);
         self.own_turn
             .compared(ids, newest_turn, (equal_end, log_end), epoch);
@@ -235,7 +231,7 @@ impl Partition {
             self.own_turn.finish();
         }
 
-        let ids = self.ids();
+        let ids = self.topic_ids();
         let epoch_of = |turn: &OwnTurn| turn.history(ids).map(|turn| turn.source_epoch);
         let earlier_epoch = epoch_of(&self.own_turn);
         self.own_turn.acknowledged(end, self.queue.cursor_epoch());
@@ -244,7 +240,7 @@ impl Partition {
 
     /// Adds the current turn to a write of the partition's state to the state topic.
     pub(super) fn add_history(&mut self, write: &mut PartitionWrite, cx: &Context) {
-        let ids = self.ids();
+        let ids = self.topic_ids();
         if write.state == Some(PartitionState::LogTruncation) {
             self.own_turn = OwnTurn::default();
             self.source_ends_at = None;

@@ -344,7 +344,7 @@ impl Partition {
     /// write is in flight.
     pub(crate) fn record_turn(&mut self, cx: &Context, effects: &mut Effects) {
         let recorded = cx.parts.states.model().history(&self.state_key(cx));
-        let turns = recorded.zip(self.own_turn.history(self.ids()));
+        let turns = recorded.zip(self.own_turn.history(self.topic_ids()));
         let has_changed = turns.is_some_and(|(recorded, own)| recorded != own);
 
         // Each write of the state carries the turn, so an empty write is enough.
@@ -363,8 +363,8 @@ impl Partition {
         let end = earlier_ends.fold(self.tail.limit(end), i64::min);
 
         let source_start = self.logs.source_start.unwrap_or(0);
-        let was_mirrored =
-            self.own_turn.history(self.ids()).is_some() || self.newest_turn(cx).shared_end >= end;
+        let was_mirrored = self.own_turn.history(self.topic_ids()).is_some()
+            || self.newest_turn(cx).shared_end >= end;
         // A difference is not always the first one. If the source has lost its tail and grown
         // again, the offset is only where its log ended at the time.
         let is_compared = end <= source_start || (was_mirrored && differs_from.is_none());

@@ -198,12 +198,7 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
                 destination: at_destination,
             },
             states: &states(name, partitions),
-            common_records: &earlier.shared(
-                name,
-                at_source.topic_id,
-                at_destination.topic_id,
-                partitions,
-            ),
+            common_records: &earlier.shared(name, ids, partitions),
             source_began_at: &earlier.source_began_at(name, ids, partitions),
             compaction: &earlier.compaction_notes(name, ids),
             has_write_fence: earlier.has_write_fence(name),

@@ -396,9 +396,8 @@ impl LossMeter<'_> {
             here: self.states,
             there: self.pair_states.zip(destination_id.as_ref()),
         };
-        let ids = (pair.ids.source, pair.ids.destination);
         earlier
-            .renewed(&pair.partition, ids, CommonRecords::default())
+            .renewed(&pair.partition, pair.ids, CommonRecords::default())
             .shared_end
     }
 

@@ -59,8 +59,7 @@ async fn own_offsets(
     let compared = i32::try_from(compared).ok()?;
 
     let ids = facts.topic_ids(topic);
-    let turns =
-        facts.ask_earlier(|earlier| earlier.shared(topic, ids.source, ids.destination, compared));
+    let turns = facts.ask_earlier(|earlier| earlier.shared(topic, ids, compared));
     let source_began_at = source_began_at(readers, facts, topic, compared).await;
     let both_topics = BothTopics {
         source: readers.source.cluster,

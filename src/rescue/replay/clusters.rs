@@ -379,7 +379,7 @@ impl<'c> Clusters<'c> {
             let place = self.place(side, topic);
             place.map(|place| place.topic_id).unwrap_or_default()
         });
-        let first_partition = earlier.shared(topic, ids.source, ids.destination, 1).pop();
+        let first_partition = earlier.shared(topic, ids, 1).pop();
 
         let record = self.states.destination.topic(&self.mirror_name, topic);
         direction_without_pair(

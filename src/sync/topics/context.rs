@@ -154,7 +154,7 @@ impl Context {
         ids: BySide<TopicId>,
         partitions: i32,
     ) -> Vec<CommonRecords> {
-        self.ask_earlier(|earlier| earlier.shared(topic, ids.source, ids.destination, partitions))
+        self.ask_earlier(|earlier| earlier.shared(topic, ids, partitions))
     }
 
     /// Returns the destination's log end offset from when mirroring of the partition stopped.

@@ -6,7 +6,6 @@
 
 use truemirror_domain::records::compaction::ALL_OFFSETS;
 use truemirror_domain::state_topic::turn::{Author, AuthoredTurn, History};
-use truemirror_domain::types::TopicId;
 
 use super::*;
 
@@ -103,7 +102,7 @@ fn round(author: Author, copied_end: i64, log_end: Option<i64>) -> CommonRecords
         copied_end,
         log_end,
         source_epoch: LeaderEpoch(0),
-        ..History::unknown((TopicId::default(), TopicId::default()))
+        ..History::unknown(Default::default())
     };
     CommonRecords::of([AuthoredTurn { history, author }])
 }
@@ -259,7 +258,7 @@ fn a_source_placeholder_with_a_later_epoch_than_the_mirrored_records_is_a_diverg
         copied_end: 1,
         source_epoch: LeaderEpoch(3),
         log_end: Some(2),
-        ..History::unknown((TopicId::default(), TopicId::default()))
+        ..History::unknown(Default::default())
     };
     let at = |author, epoch| {
         let filler = VisibleBatch {
@@ -310,7 +309,7 @@ fn a_source_placeholder_is_a_divergence_if_the_reverse_mirror_recorded_no_leader
     let history = History {
         copied_end: 1,
         log_end: Some(2),
-        ..History::unknown((TopicId::default(), TopicId::default()))
+        ..History::unknown(Default::default())
     };
     let author = Author::Reverse;
     let common = CommonRecords::of([AuthoredTurn { history, author }]);
@@ -325,7 +324,7 @@ fn failback_detects_divergence_where_the_failover_control_record_was_compacted_a
     let history = History {
         copied_end: 1,
         log_end: Some(2),
-        ..History::unknown((TopicId::default(), TopicId::default()))
+        ..History::unknown(Default::default())
     };
     let common = CommonRecords::of([AuthoredTurn {
         author: Author::Reverse,

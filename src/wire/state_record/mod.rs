@@ -54,6 +54,7 @@ mod tests {
     use truemirror_domain::access::acls::example_rule as rule;
     use truemirror_domain::failback::history::History;
     use truemirror_domain::fill::FillStage;
+    use truemirror_domain::side::BySide;
     use truemirror_domain::state_topic::source_watch::{
         LateProducer, SourceWatch, WatchedPartition,
     };
@@ -81,7 +82,10 @@ mod tests {
             copied_end: 9,
             source_epoch: LeaderEpoch(7),
             log_end: None,
-            ..History::unknown((TopicId([1; 16]), TopicId([2; 16])))
+            ..History::unknown(BySide {
+                source: TopicId([1; 16]),
+                destination: TopicId([2; 16]),
+            })
         };
         let topic = StateKey::Topic {
             mirror: "m".into(),

@@ -89,8 +89,7 @@ fn count_unshared_offsets(facts: &MirrorFacts<'_>, side: Side) -> Option<i64> {
         let ends = facts.end_offsets(side, name).ok()?;
         let partitions = i32::try_from(ends.len()).ok()?;
         let ids = facts.topic_ids(name);
-        let common_records = facts
-            .ask_earlier(|earlier| earlier.shared(name, ids.source, ids.destination, partitions));
+        let common_records = facts.ask_earlier(|earlier| earlier.shared(name, ids, partitions));
 
         for (end, common) in ends.values().zip(common_records) {
             count = count.saturating_add(end.saturating_sub(common.shared_end).max(0));

@@ -513,7 +513,6 @@ async fn write_mark(
 ) -> Result<(), StepError> {
     let mirror = Arc::clone(&context.mirror);
     let name = Arc::clone(topic);
-    let ids = (ids.source, ids.destination);
 
     // The write is rejected if an operator changed the topic first. The reconciler sees that when
     // it next reads the state topic.
