@@ -67,8 +67,7 @@ pub use self::properties::{
 };
 pub use self::scope::Scope;
 pub use self::security::{
-    ClientTls, Identity, Login, Oauth, OauthClient, Sasl, Security, ServerTls, ToSecurity,
-    TokenOrigin,
+    ClientTls, Identity, Login, Oauth, OauthClient, Sasl, Security, ServerTls, TokenOrigin,
 };
 pub use self::servers::{Server, split_servers};
 pub use self::sites::reverse_mirror_name;

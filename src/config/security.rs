@@ -1,7 +1,6 @@
 //! The types for TLS and authentication settings, for truemirror as a client and as a server. They
 //! hold only the locations of secrets, never the secrets themselves.
 
-use std::ops::Deref;
 use std::path::PathBuf;
 
 use super::cloud::CloudProvider;
@@ -47,26 +46,6 @@ impl Security {
         };
 
         format!("User:{name}")
-    }
-}
-
-/// A value that converts to a [`Security`]. The root crate keeps its own, unchanging `Security`
-/// type so that its public API stays compatible. Through this trait, a function accepts both types.
-pub trait ToSecurity {
-    fn to_security(&self) -> Security;
-}
-
-impl ToSecurity for Security {
-    fn to_security(&self) -> Security {
-        self.clone()
-    }
-}
-
-/// Lets callers pass a reference to an `Arc`, a `Box` or a lock guard. The compiler does not
-/// dereference an argument automatically if the parameter is generic.
-impl<Pointer: Deref<Target: ToSecurity> + ?Sized> ToSecurity for Pointer {
-    fn to_security(&self) -> Security {
-        Pointer::Target::to_security(self)
     }
 }
 

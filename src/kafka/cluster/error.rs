@@ -56,8 +56,7 @@ pub enum ClusterError {
     /// A broker lists no topics at all, as it does while it starts. Its response was not used.
     NoTopics { side: Side },
     /// Wraps another variant, and adds the names of the cluster and its files from the
-    /// configuration. The other variants are public API, so they cannot get a field for these.
-    /// Match on [`Self::kind`].
+    /// configuration. Match on [`Self::kind`].
     Labelled { label: Arc<Label>, error: Box<Self> },
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
-use truemirror_config::{CloudProvider, Oauth, Sasl, Security, ToSecurity, TokenOrigin};
+use truemirror_config::{CloudProvider, Oauth, Sasl, Security, TokenOrigin};
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_security::{CertificateCallback, TlsClient};
 
@@ -37,11 +37,10 @@ pub struct Secured {
     /// [`truemirror_config::Security::principal`]; `None` for the default.
     principal: Option<Arc<str>>,
     has_iam: bool,
-    /// Translates topic names in requests and responses if the mirror has a topic prefix. It
-    /// belongs in `ClusterOptions`, but that struct is public API and cannot get another field.
+    /// Translates topic names in requests and responses if the mirror has a topic prefix.
     pub(crate) view: Arc<View>,
-    /// The names of the cluster and its files, for error messages. It is here for the same reason
-    /// as `view`. `None` if the configuration provides no name or file to mention.
+    /// The names of the cluster and its files, for error messages. `None` if the configuration
+    /// provides no name or file to mention.
     pub(crate) label: Option<Arc<Label>>,
     /// True once the cluster has responded to one of the handles that share these settings.
     pub(crate) had_contact: Arc<AtomicBool>,
@@ -52,12 +51,11 @@ impl Secured {
     /// `on_read` receives the details of our own certificate. `limit` is the timeout for a token
     /// request. No file is read before the first connection.
     pub fn new(
-        security: &impl ToSecurity,
+        security: &Security,
         whose: &str,
         limit: Duration,
         on_read: CertificateCallback,
     ) -> Self {
-        let security = security.to_security();
         let tls = security.tls.as_ref();
         let sasl = security.sasl.as_ref();
         Self {
@@ -79,7 +77,7 @@ impl Secured {
 
     /// Like `new`, for a command. A command has no metrics, so nothing receives the details of the
     /// certificate.
-    pub fn for_command(security: &impl ToSecurity, whose: &str, limit: Duration) -> Self {
+    pub fn for_command(security: &Security, whose: &str, limit: Duration) -> Self {
         Self::new(security, whose, limit, Arc::new(|_| {}))
     }
 

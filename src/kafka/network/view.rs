@@ -5,7 +5,6 @@
 //! topic, or the records before that start.
 
 use std::fmt;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 
 use truemirror_domain::topics::prefix::TopicPrefix;
@@ -19,9 +18,8 @@ type FirstOffsets = Box<dyn Fn(&TopicPartition) -> i64 + Send + Sync>;
 #[derive(Default)]
 pub struct View {
     prefix: TopicPrefix,
-    /// Returns the first offset to mirror in a partition. The wrapper keeps `Connection` unwind
-    /// safe, which is part of its public API. That is sound, because the function only reads.
-    first_offsets: AssertUnwindSafe<OnceLock<FirstOffsets>>,
+    /// Returns the first offset to mirror in a partition.
+    first_offsets: OnceLock<FirstOffsets>,
 }
 
 impl fmt::Debug for View {

@@ -201,7 +201,8 @@ pub async fn delete_records(
 }
 
 /// Raises the log start of each partition to the given offset, without a safety check of which
-/// records that removes. Returns the new log starts.
+/// records that removes. Returns the new log starts. truemirror itself must use
+/// [`delete_records`]; this is public for the benchmark of holes.
 ///
 /// # Errors
 /// If the request as a whole has no response.

@@ -17,7 +17,7 @@ pub(super) const TOPIC: &str = "topic";
 pub(super) const EXISTING_TOPIC: &str = "existing topic";
 
 /// What `run` would do with an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
     /// Creates it.
@@ -76,16 +76,16 @@ impl fmt::Display for Action {
             Self::Recreate => "delete and mirror again",
             Self::Truncate => "remove records",
             Self::Continue => "continue",
-            Self::Widen => "widen",
+            Self::Widen => "add partitions",
             Self::Set => "set",
             Self::Remove => "remove",
-            Self::Hold => "hold",
+            Self::Hold => "override",
             Self::Commit => "commit",
-            Self::Leave => "leave",
+            Self::Leave => "no change",
             Self::Stop => "stop",
-            Self::ByHand => "by hand",
+            Self::ByHand => "manual step",
             Self::Unknown => "unknown",
-            Self::Refused => "refused",
+            Self::Refused => "blocked",
         })
     }
 }

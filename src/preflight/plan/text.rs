@@ -123,20 +123,12 @@ fn entry(row: &Row, others: &[&Row]) -> String {
 }
 
 fn change(row: &Row) -> String {
-    // The `Display` of an action is part of the released API, so it keeps its short words.
-    let action = match row.action {
-        Action::Widen => "add partitions".to_owned(),
-        Action::Hold => "override".to_owned(),
-        Action::Leave => "no change".to_owned(),
-        Action::ByHand => "manual step".to_owned(),
-        Action::Refused => "blocked".to_owned(),
-        other => other.to_string(),
-    };
+    let action = row.action;
     match (&row.from, &row.to) {
         (Some(from), Some(to)) => format!("{action} ({from} -> {to})"),
         (Some(from), None) => format!("{action} (currently {from})"),
         (None, Some(to)) => format!("{action} ({to})"),
-        (None, None) => action,
+        (None, None) => action.to_string(),
     }
 }
 
@@ -165,7 +157,7 @@ impl Row {
         MergeKey {
             mirror: &self.mirror,
             what: self.what,
-            action: self.action.to_string(),
+            action: self.action,
             details: (self.action != Action::Hold).then_some(details),
         }
     }
@@ -176,7 +168,7 @@ impl Row {
 struct MergeKey<'r> {
     mirror: &'r str,
     what: &'static str,
-    action: String,
+    action: Action,
     /// `None` for config overrides, which all share an entry.
     details: Option<Details<'r>>,
 }
@@ -189,8 +181,7 @@ struct Details<'r> {
     from: Option<&'r str>,
     to: Option<&'r str>,
     /// The words of the remark, without the name of the topic or group, so that remarks that differ
-    /// only in that name are equal. A field for the kind of remark would be simpler, but [`Row`] is
-    /// part of the released API and cannot gain one.
+    /// only in that name are equal.
     remark: Vec<&'r str>,
 }
 

@@ -280,9 +280,9 @@ mod tests {
             ]
         );
         for wanted in [
-            "hold held config t message.timestamp.after.max.ms:  -> 9223372036854775807 (restored \
+            "override held config t message.timestamp.after.max.ms:  -> 9223372036854775807 (restored \
              to the broker's default on switch or failover)",
-            "hold held config t retention.ms:  -> -1 (restored to 1000 on switch or failover)",
+            "override held config t retention.ms:  -> -1 (restored to 1000 on switch or failover)",
         ] {
             assert!(rows.contains(&wanted.to_owned()), "{wanted} in {rows:#?}");
         }
@@ -327,10 +327,10 @@ mod tests {
         assert_eq!(
             shown(&topic(2, &other, &own)),
             [
-                "widen partitions t: 2 -> 3 ()",
+                "add partitions partitions t: 2 -> 3 ()",
                 "remove config t flush.ms: 5 ->  ()",
                 "set config t segment.ms: 7 -> 60000 ()",
-                "hold held config t retention.ms: 604800000 -> -1 (restored to 1000 on switch or \
+                "override held config t retention.ms: 604800000 -> -1 (restored to 1000 on switch or \
                  failover)",
             ]
         );
@@ -349,7 +349,7 @@ mod tests {
                 reason: "mirror a has it".to_owned(),
             },
         };
-        assert_eq!(shown(&topic), ["refused topic t:  ->  (mirror a has it)"]);
+        assert_eq!(shown(&topic), ["blocked topic t:  ->  (mirror a has it)"]);
         assert!(!topic.is_mirrored());
     }
 }

@@ -441,7 +441,7 @@ mod tests {
                 "somebody read on",
                 &[40, 50],
                 Some(("Empty", &[40, 60])),
-                "leave  the destination keeps its higher offsets in 1 partition",
+                "no change  the destination keeps its higher offsets in 1 partition",
             ),
             (
                 "both",
@@ -453,7 +453,7 @@ mod tests {
                 "members",
                 &[40, 50],
                 Some(("Stable", &[10, 20])),
-                "leave  the offsets differ in 2 partitions, but are not synced because the group \
+                "no change  the offsets differ in 2 partitions, but are not synced because the group \
                  has active members on the destination",
             ),
         ];
