@@ -302,7 +302,7 @@ impl<'a> Startup<'a> {
             );
         }
 
-        let serving = server::serve_port(
+        let serving = server::serve(
             listener,
             self.config.site_name().map(Arc::from),
             service,

@@ -428,11 +428,7 @@ impl MirrorBuilder<'_> {
         if mirror.quotas.sync {
             let client_id = self.config.destination.connection.client_id.as_str();
             let filter = mirror.acls.filter.clone();
-            jobs.push(quotas::run_in_scope(
-                context.clone(),
-                client_id.into(),
-                filter,
-            ));
+            jobs.push(quotas::run(context.clone(), client_id.into(), filter));
         } else {
             jobs.push(quotas::withdraw_references(context.clone()));
         }
@@ -449,7 +445,7 @@ impl MirrorBuilder<'_> {
             standby_readers: policy.standby_readers.clone(),
             group: self.config.group.id.as_str().into(),
         };
-        StandbyFences::with_settings(context.clone(), settings)
+        StandbyFences::new(context.clone(), settings)
     }
 
     fn topics_options(

@@ -63,18 +63,12 @@ impl Handle {
 
     /// Writes partition states whose coordinator is this process, each independently. Returns their
     /// new version numbers (state epochs).
+    ///
+    /// A process that mirrors these partitions passes the `generation` of truemirror's Kafka group
+    /// in which it was assigned them. The writes are rejected in any other generation. A partition
+    /// moves to another process only in a later generation, so the previous process can never write
+    /// after its successor.
     pub async fn write_here(
-        &self,
-        writes: Vec<(MirrorPartition, PartitionWrite)>,
-    ) -> Vec<WriteResponse> {
-        self.write_here_as(None, writes).await
-    }
-
-    /// Like [`Handle::write_here`], for a process that mirrors these partitions and was assigned
-    /// them in this `generation` of truemirror's Kafka group. Rejects the writes in any other
-    /// generation. A partition moves to another process only in a later generation, so the previous
-    /// process can never write after its successor.
-    pub async fn write_here_as(
         &self,
         generation: Option<i32>,
         writes: Vec<(MirrorPartition, PartitionWrite)>,
@@ -109,7 +103,7 @@ impl Handle {
     }
 
     /// Like [`Handle::write`], but valid only in this `generation` of the group: see
-    /// [`Handle::write_here_as`].
+    /// [`Handle::write_here`].
     #[truemirror_host::boxed]
     pub async fn write_as(
         &self,
@@ -118,7 +112,7 @@ impl Handle {
         writes: Vec<(MirrorPartition, PartitionWrite)>,
     ) -> Vec<WriteResponse> {
         let writer = writer(&self.incarnation, generation);
-        let here = |writes| self.write_here_as(generation, writes);
+        let here = |writes| self.write_here(generation, writes);
         let request = |writes: &[_]| write_request(mirror, &writer, writes);
         let results = self
             .dispatch(writes, |(key, _)| key, here, request, write_results)
@@ -280,7 +274,7 @@ mod tests {
                 ..PartitionWrite::default()
             };
             let named = generation_of(&writer(&"0a1b".into(), generation));
-            let written = handle.write_here_as(named, vec![(key.clone(), write)]);
+            let written = handle.write_here(named, vec![(key.clone(), write)]);
             let (mut results, ()) = futures::join!(written, async {
                 tokio::time::sleep(Duration::from_secs(1)).await;
                 if moves_on {

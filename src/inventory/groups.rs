@@ -11,7 +11,7 @@ use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::listing::{check_coverage, groups_with_members, witnesses};
-use truemirror_kafka::consumer_groups::offsets::{GroupOffsets, read_groups_at};
+use truemirror_kafka::consumer_groups::offsets::{GroupOffsets, read_groups};
 use truemirror_kafka::consumer_groups::readers::{ActiveGroup, readers_at};
 use truemirror_wire::error_code::ErrorCode;
 
@@ -145,7 +145,7 @@ impl ClusterReader<'_> {
         is_selected: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<GroupResults, Unread> {
         let reading = try_join(
-            read_groups_at(self.cluster, broker, is_selected, self.request_timeout()),
+            read_groups(self.cluster, broker, is_selected, self.request_timeout()),
             readers_at(self.cluster, broker, is_selected, self.request_timeout()),
         );
         let (listed, active) = self

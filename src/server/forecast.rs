@@ -32,11 +32,6 @@ impl Forecasts {
         Self(Arc::new(source))
     }
 
-    /// No forecast for any mirror.
-    pub fn none() -> Self {
-        Self::new(|_| None)
-    }
-
     /// Computes the forecasts of these mirrors. Leaves out mirrors that this process does not have.
     pub(super) async fn of(&self, mirrors: impl Iterator<Item = &Arc<str>>) -> Vec<MirrorForecast> {
         let pending = mirrors.filter_map(|mirror| {

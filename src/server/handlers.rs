@@ -326,7 +326,7 @@ impl Service for MirrorService {
         }
 
         // Write all topics at once, because each call waits for an append.
-        let responses = self.states.write_here_as(generation, writes).await;
+        let responses = self.states.write_here(generation, writes).await;
 
         // The responses have the order of the writes.
         let mut responses = responses.into_iter();
@@ -386,7 +386,7 @@ mod tests {
             Arc::new(Status::default),
             Arc::new(Vec::new),
             "one".into(),
-            Forecasts::none(),
+            Forecasts::new(|_| None),
         );
         let request = ListClusterMirrorsRequest::default();
         let listed = service.list_cluster_mirrors(request).await.mirrors;

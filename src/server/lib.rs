@@ -36,7 +36,6 @@ mod users_watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -105,25 +104,12 @@ impl ListenerOptions {
 }
 
 /// Serves `service` on `listener` to the clients that `security` allows, until `stop` is cancelled.
-/// Requests in progress then get a moment to finish.
+/// Requests in progress then get a moment to finish. Each command is logged with `site`, the name
+/// of the cluster alongside which this process runs.
 ///
 /// # Cancel safety
 /// Dropping the future closes the listener and all connections at once.
 pub async fn serve<S: Service>(
-    listener: TcpListener,
-    service: S,
-    metrics: Metrics,
-    options: ListenerOptions,
-    security: ListenerSecurity,
-    stop: CancellationToken,
-) {
-    let listener = Listener::Tcp(listener);
-    serve_port(listener, None, service, metrics, options, security, stop).await;
-}
-
-/// Like [`serve`], for any kind of `Listener`. Each command is logged with `site`, the name of the
-/// cluster alongside which this process runs.
-pub async fn serve_port<S: Service>(
     mut listener: Listener,
     site: Option<Arc<str>>,
     service: S,

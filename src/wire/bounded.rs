@@ -274,12 +274,6 @@ impl Reader {
         })
     }
 
-    /// VARINT: zigzag-encoded, at most 32 bits.
-    pub fn varint(&mut self) -> Result<i32, DecodeError> {
-        let raw = self.uvarint()?;
-        Ok((raw >> 1).cast_signed() ^ (raw & 1).cast_signed().wrapping_neg())
-    }
-
     /// Reads a length or a count; `None` is null.
     fn length(&mut self, format: LengthFormat) -> Result<Option<usize>, DecodeError> {
         let at = self.position();
@@ -528,11 +522,6 @@ impl Writer {
         self.tail.put_u8(low);
     }
 
-    /// VARINT: zigzag.
-    pub fn put_varint(&mut self, value: i32) {
-        self.put_uvarint(((value << 1) ^ (value >> 31)).cast_unsigned());
-    }
-
     /// Keeps the first error for [`Self::finish`].
     fn fail(&mut self, error: EncodeError) {
         self.error.get_or_insert(error);
@@ -673,10 +662,6 @@ mod tests {
         for value in values {
             let bytes = written(|w| w.put_uvarint(value));
             assert_eq!(Reader::new(bytes).uvarint(), Ok(value));
-        }
-        for value in [0, -1, 1, 63, -64, 64, i32::MAX, i32::MIN] {
-            let bytes = written(|w| w.put_varint(value));
-            assert_eq!(Reader::new(bytes).varint(), Ok(value));
         }
     }
 

@@ -36,4 +36,4 @@ pub mod state_record;
 pub mod switch_record;
 mod topic_names;
 pub mod unmirrored_record;
-pub(crate) mod watch_record;
+pub mod watch_record;

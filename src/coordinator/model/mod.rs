@@ -697,6 +697,8 @@ impl ReadModel {
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::seen::Seen;
+
     use super::*;
 
     #[test]
@@ -763,9 +765,10 @@ mod tests {
                 })),
             };
             model.apply_records(0, vec![(0, record)], 1, true);
-            let found = model.left_by(&mirror, &topic, Some(there));
-            assert_eq!(found.is_some(), is_left, "{known}");
-            assert!(model.left_by(&mirror, &topic, None).is_some());
+            let mut usage = model.topic_usage(&mirror, &topic);
+            assert!(usage.stopped_by_deleted().is_some());
+            usage.copy = Seen::Is(there);
+            assert_eq!(usage.stopped_by_deleted().is_some(), is_left, "{known}");
         }
     }
 

@@ -5,14 +5,12 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::Side;
 use truemirror_domain::standing::{MirrorTopicState, TopicUsage};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
-use truemirror_domain::types::TopicId;
 
 use super::ReadModel;
 
@@ -70,44 +68,5 @@ impl ReadModel {
     /// records a topic first gets it. If both have recorded it, the one with the lower name does.
     pub fn rival(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
         self.topic_usage(mirror, topic).rival()
-    }
-
-    /// Another mirror that has stopped the topic, unless `mirror` has already started to mirror it.
-    pub fn stopped_by(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Arc<str>> {
-        self.topic_usage(mirror, topic).stopped_by()
-    }
-
-    /// The mirror that stopped an existing topic, if `mirror` must therefore leave the topic to the
-    /// clients that write to it. If `on_divergence` is `"recreate"` or `"truncate"`, this applies
-    /// even after the other mirror was deleted, because mirroring could then remove the clients'
-    /// records.
-    pub fn owned_since(
-        &self,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-        topic_id: TopicId,
-        on_divergence: OnDivergence,
-    ) -> Option<Arc<str>> {
-        let usage = TopicUsage {
-            copy: Seen::Is(topic_id),
-            on_divergence: Some(on_divergence),
-            ..self.topic_usage(mirror, topic)
-        };
-        usage.left_to_clients_by()
-    }
-
-    /// A deleted mirror that had stopped the topic with this ID, unless `mirror` has already
-    /// started to mirror it. `None` matches any ID.
-    pub fn left_by(
-        &self,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-        topic_id: Option<TopicId>,
-    ) -> Option<Arc<str>> {
-        let usage = TopicUsage {
-            copy: topic_id.map_or(Seen::NOT_ASKED, Seen::Is),
-            ..self.topic_usage(mirror, topic)
-        };
-        usage.stopped_by_deleted()
     }
 }

@@ -35,14 +35,6 @@ pub fn blocked_listeners<'g>(
     })
 }
 
-/// True if each member reports this path as broken.
-pub fn is_broken_for_all(group: &Offers, target: &Target) -> bool {
-    !group.is_empty()
-        && group
-            .values()
-            .all(|offer| offer.broken().any(|broken| broken == target))
-}
-
 /// Returns one of the members that run `mirror`, if member `id` can reach none of them. Member `id`
 /// then cannot forward an operator's command to them, and no work will move to fix that.
 pub fn unreached_owner<'g>(group: &'g Offers, id: &str, mirror: &str) -> Option<&'g Arc<str>> {

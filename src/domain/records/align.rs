@@ -105,19 +105,6 @@ pub enum InitialCheck {
 /// Why a partition cannot be mirrored into the destination's existing log.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AlignFailure {
-    /// The destination has records of another program, and the source no longer has these offsets.
-    #[error(
-        "the source starts at offset {source_start}, and the destination ends at \
-         {destination_end} with records of another origin, which cannot be compared; exclude the \
-         topic, or first save its records, then delete the destination topic and run truemirror \
-         recover"
-    )]
-    NothingInCommon {
-        /// First offset of the source.
-        source_start: i64,
-        /// Next offset of the destination.
-        destination_end: i64,
-    },
     /// The destination has records that were not copied, and the source no longer has these
     /// offsets.
     #[error(
@@ -217,9 +204,7 @@ impl AlignFailure {
     /// Converts the failure into a `Reason` with the matching code.
     pub fn reason(&self) -> Reason {
         let code = match self {
-            Self::NothingInCommon { .. } | Self::NotCopied { .. } | Self::TooManyKeys => {
-                Code::Incomparable
-            }
+            Self::NotCopied { .. } | Self::TooManyKeys => Code::Incomparable,
             Self::BeginningMissing { .. } => Code::CopyRecordsDeleted,
             Self::Undecided { .. } => Code::OpenTransaction,
             Self::Ahead { .. } | Self::AheadByStop { .. } => Code::DestinationAhead,
@@ -247,7 +232,7 @@ impl AlignFailure {
             Self::Differs { offset, .. }
             | Self::ForeignWriter { offset, .. }
             | Self::NotCopied { offset, .. } => Some(*offset),
-            Self::NothingInCommon { .. } | Self::Undecided { .. } | Self::TooManyKeys => None,
+            Self::Undecided { .. } | Self::TooManyKeys => None,
         }
     }
 }

@@ -113,10 +113,6 @@ impl FenceChanges {
             create: &(wanted - existing) - &listing.synced,
         }
     }
-
-    pub fn is_empty(&self) -> bool {
-        self.delist.is_empty() && self.create.is_empty()
-    }
 }
 
 #[cfg(test)]

@@ -266,16 +266,7 @@ pub async fn describe_broker_configs(
 ///
 /// # Errors
 /// If the request as a whole has no response.
-pub async fn alter_topic_configs<'t>(
-    connection: &Connection,
-    topics: impl IntoIterator<Item = (&'t Arc<str>, &'t [ConfigChange])>,
-    timeout: Duration,
-) -> Result<BTreeMap<Arc<str>, Result<(), Refusal>>, RequestError> {
-    alter_configs(connection, TOPIC, topics, AlterMode::Apply, timeout).await
-}
-
-/// Like [`alter_topic_configs`], in either `mode`.
-pub async fn send_topic_configs(
+pub async fn alter_topic_configs(
     connection: &Connection,
     topics: Vec<(&Arc<str>, &[ConfigChange])>,
     mode: AlterMode,

@@ -45,8 +45,8 @@ use truemirror_wire::api::admin::text;
 pub(crate) use self::configs::alter_configs;
 pub use self::configs::{
     AlterMode, ConfigEntry, ConfigSource, Configs, alter_topic_configs, default_values, describe,
-    describe_broker_configs, describe_configs, describe_some_configs, effective,
-    send_topic_configs, to_be_copied, topic_configs, validate_topic_configs, with_defaults_of,
+    describe_broker_configs, describe_configs, describe_some_configs, effective, to_be_copied,
+    topic_configs, validate_topic_configs, with_defaults_of,
 };
 pub use self::errors::{AdminError, Refusal, is_retriable_admin_error};
 pub(crate) use self::errors::{ensure_accepted, left_out, outcome};

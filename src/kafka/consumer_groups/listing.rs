@@ -19,7 +19,7 @@ use crate::admin::describe_groups;
 use crate::cluster::coordinators::{CONSUMER_OFFSETS, read_coordinators};
 use crate::cluster::{Cluster, Lane};
 use crate::consumer_groups::offsets::{
-    BrokerGroups, GroupCallError, coordinators, has_members, list_groups, read_groups_at,
+    BrokerGroups, GroupCallError, coordinators, has_members, list_groups, read_groups,
 };
 
 /// Why a listing may be missing groups. The text includes all causes.
@@ -63,7 +63,7 @@ impl GroupListing {
         let brokers: Vec<BrokerId> = cluster.leaders().brokers.keys().copied().collect();
         let mut requests = Vec::new();
         for broker in &brokers {
-            requests.push(read_groups_at(cluster, *broker, is_selected, timeout));
+            requests.push(read_groups(cluster, *broker, is_selected, timeout));
         }
         let responses = join_all(requests).await;
 

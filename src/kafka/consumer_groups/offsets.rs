@@ -142,28 +142,13 @@ pub struct BrokerGroups {
 }
 
 /// Asks a broker for its groups, and for the committed offsets of the selected ones. For a share
-/// group, these are its start offsets.
-///
-/// # Errors
-/// [`GroupCallError`].
-pub async fn read_groups(
-    connection: &Connection,
-    is_selected: impl Fn(&str) -> bool,
-    timeout: Duration,
-) -> Result<BrokerGroups, GroupCallError> {
-    let mut groups = read_consumer_groups(connection, is_selected, timeout).await?;
-    let shares = fetch_share_offsets(connection, &groups.shares, timeout).await?;
-    groups.offsets.extend(shares);
-    Ok(groups)
-}
-
-/// Like [`read_groups`], but on a source cluster, a share group gets the offsets from which it can
+/// group, these are its start offsets. On a source cluster, they are the offsets from which it can
 /// resume on the destination. These can be higher than its start offsets, which trail behind what
 /// it has processed.
 ///
 /// # Errors
 /// [`GroupCallError`].
-pub async fn read_groups_at(
+pub async fn read_groups(
     cluster: &Cluster,
     broker: BrokerId,
     is_selected: impl Fn(&str) -> bool,
@@ -232,7 +217,7 @@ pub async fn read_offsets(
 }
 
 /// Asks a broker for the committed offsets of groups that it coordinates. Share groups are read as
-/// by [`read_groups_at`], and left out if the broker does not know them.
+/// by [`read_groups`], and left out if the broker does not know them.
 ///
 /// # Errors
 /// If the broker cannot be reached or does not respond.

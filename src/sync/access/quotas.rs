@@ -33,16 +33,10 @@ use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::repeat_after_pause;
 use crate::jobs::rounds::{ReportedJob, Schedule, run_rounds};
 
-/// Copies all quotas until the mirror stops. `client_id` is the name under which brokers know the
-/// mirror itself.
+/// Copies the quotas in the scope of the mirror that has this `filter`, until the mirror stops.
+/// `client_id` is the name under which brokers know the mirror itself.
 #[truemirror_host::boxed]
-pub async fn run(context: MirrorContext, client_id: Arc<str>) {
-    run_in_scope(context, client_id, AclFilter::default()).await;
-}
-
-/// Like [`run`], but only for the quotas in the scope of the mirror that has this `filter`.
-#[truemirror_host::boxed]
-pub async fn run_in_scope(context: MirrorContext, client_id: Arc<str>, filter: AclFilter) {
+pub async fn run(context: MirrorContext, client_id: Arc<str>, filter: AclFilter) {
     let schedule = Schedule {
         interval: context.refresh_interval,
         // One run opens two connections and waits for six responses, each with this timeout.

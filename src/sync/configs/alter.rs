@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use truemirror_domain::topics::configs::OneByOne;
 use truemirror_domain::topics::desired::ConfigChange;
-use truemirror_kafka::admin::{AlterMode, Refusal, send_topic_configs};
+use truemirror_kafka::admin::{AlterMode, Refusal, alter_topic_configs};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 
 /// The maximum number of topics in one request.
@@ -42,7 +42,7 @@ pub async fn alter(
     for topics in changes.chunks(TOPICS_AT_ONCE) {
         let requested = topics.iter().map(|(topic, changes)| (topic, &**changes));
         let mut responses =
-            send_topic_configs(connection, requested.collect(), mode, timeout).await?;
+            alter_topic_configs(connection, requested.collect(), mode, timeout).await?;
 
         let mut suspects = Vec::new();
         for (topic, changes) in topics {
@@ -96,7 +96,7 @@ async fn try_each(
             .iter()
             .map(|(_, topic, change)| (topic, &change[..]));
         let mut responses =
-            send_topic_configs(connection, request.collect(), mode, timeout).await?;
+            alter_topic_configs(connection, request.collect(), mode, timeout).await?;
 
         for (position, topic, [change]) in requested {
             let Some((_, tries)) = suspects.get_mut(position) else {

@@ -30,8 +30,8 @@ use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::topics::restoration::{DestinationConfigs, Rejections, Restoration};
 use truemirror_domain::topics::tiering::Tiering;
 use truemirror_kafka::admin::{
-    AdminError, AlterMode, Configs, Refusal, default_values, describe_some_configs, effective,
-    send_topic_configs, with_defaults_of,
+    AdminError, AlterMode, Configs, Refusal, alter_topic_configs, default_values,
+    describe_some_configs, effective, with_defaults_of,
 };
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::network::backoff::Backoff;
@@ -179,7 +179,7 @@ impl FinalChanges {
                 .map(|(topic, changes)| (*topic, &**changes))
                 .collect();
             let responses =
-                send_topic_configs(&self.connection, request, AlterMode::Apply, self.timeout)
+                alter_topic_configs(&self.connection, request, AlterMode::Apply, self.timeout)
                     .await?;
             let accepted = responses
                 .into_iter()

@@ -87,19 +87,6 @@ const NO_EFFECT: &str = "the destination accepts the value, but reports a differ
 
 const RETRY: &str = "truemirror retries when the source's value changes, or after an hour";
 
-/// Keeps configs in sync until the mirror stops, except those that match `exclude`. If a topic's
-/// overrides need other values, its name is sent to `hold`, whose receiver reapplies them.
-#[truemirror_host::boxed]
-pub async fn run(context: MirrorContext, exclude: NamePatterns, hold: mpsc::Sender<Arc<str>>) {
-    let configs = ConfigSync {
-        context,
-        exclude,
-        hold,
-        upstream: Upstream::default(),
-    };
-    configs.run().await;
-}
-
 /// Copies the topic configs of one mirror. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ConfigSync {
@@ -112,7 +99,8 @@ pub struct ConfigSync {
 }
 
 impl ConfigSync {
-    /// See [`run`].
+    /// Keeps configs in sync until the mirror stops, except those that match `exclude`. If a topic's
+    /// overrides need other values, its name is sent to `hold`, whose receiver reapplies them.
     #[truemirror_host::boxed]
     pub async fn run(self) {
         let context = self.context.clone();

@@ -13,7 +13,8 @@ use truemirror_domain::topics::replication::Replication;
 use truemirror_kafka::admin::negotiation::KnownBatchLimit;
 use truemirror_kafka::admin::replication::choose_replication_factor;
 use truemirror_kafka::admin::{
-    AdminError, Configs, NewTopic, Refusal, alter_topic_configs, create_topics, describe_configs,
+    AdminError, AlterMode, Configs, NewTopic, Refusal, alter_topic_configs, create_topics,
+    describe_configs,
 };
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
 use truemirror_kafka::network::connection::{Connection, RequestError};
@@ -172,7 +173,7 @@ impl Requests {
                 .iter()
                 .map(|(topic, changes)| (topic, &**changes))
                 .collect();
-            alter_topic_configs(&broker, topics, timeout).await
+            alter_topic_configs(&broker, topics, AlterMode::Apply, timeout).await
         };
 
         let item = (Arc::clone(topic), changes);

@@ -62,7 +62,13 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
         compared: CancellationToken::new(),
         last_round: None,
         takeover: None,
-        fences: Arc::new(StandbyFences::new(context.clone(), ReadOnlyPolicy::Detect)),
+        fences: Arc::new(StandbyFences::new(
+            context.clone(),
+            crate::access::fences::Settings {
+                read_only: ReadOnlyPolicy::Detect,
+                ..Default::default()
+            },
+        )),
     };
     (
         TopicReconciler::new(

@@ -18,7 +18,6 @@ pub use self::error::StateRecordError;
 pub use self::fields::*;
 pub use self::values::{data_loss, divergence};
 use crate::bounded::EncodeError;
-pub use crate::watch_record::{LateProducerFields, SourceWatchFields, WatchedPartitionFields};
 
 /// Encodes the key and the value of a state record. A tombstone has no value.
 ///

@@ -25,7 +25,7 @@ use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions};
 use truemirror_kafka::membership::{GroupMember, GroupOptions, Identity};
 use truemirror_metrics::Metrics;
-use truemirror_sync::access::fences::StandbyFences;
+use truemirror_sync::access::fences::{self, StandbyFences};
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::jobs::Jobs;
 use truemirror_sync::jobs::context::MirrorContext;
@@ -164,7 +164,11 @@ impl Topics {
         let mut coordinating = JoinSet::new();
         let stop_member = stop.clone();
         coordinating.spawn(async move { member.run(&stop_member).await.unwrap() });
-        let fences = StandbyFences::new(context.clone(), ReadOnlyPolicy::Detect);
+        let settings = fences::Settings {
+            read_only: ReadOnlyPolicy::Detect,
+            ..Default::default()
+        };
+        let fences = StandbyFences::new(context.clone(), settings);
         let options = TopicsOptions {
             fingerprint: 1,
             filter: TopicFilter {

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use truemirror_config::Limits;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::BrokerId;
+use truemirror_host::Listener;
 use truemirror_metrics::Metrics;
 use truemirror_server::{ListenerOptions, ListenerSecurity, Service, serve};
 use truemirror_wire::error_code::ErrorCode;
@@ -238,7 +239,8 @@ impl Listeners {
         });
         let metrics = Metrics::new("0").unwrap();
         self.tasks.spawn(serve(
-            listener,
+            Listener::Tcp(listener),
+            None,
             service.clone(),
             metrics,
             options,

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Dispatch;
 use tracing::level_filters::LevelFilter;
 use truemirror_config::Limits;
+use truemirror_host::Listener;
 use truemirror_metrics::Metrics;
 use truemirror_server::{ListenerOptions, ListenerSecurity, Service, serve};
 use truemirror_wire::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
@@ -220,7 +221,8 @@ async fn listening_to(options: ListenerOptions, security: ListenerSecurity) -> L
     let stop = CancellationToken::new();
     let mut tasks = JoinSet::new();
     tasks.spawn(serve(
-        listener,
+        Listener::Tcp(listener),
+        None,
         answers.clone(),
         metrics.clone(),
         options,

@@ -21,6 +21,7 @@ use truemirror_config::{
     Security, ServerTls, TokenOrigin,
 };
 use truemirror_domain::address::Address;
+use truemirror_host::Listener;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::errors::ConnectError;
@@ -154,7 +155,8 @@ impl Listening {
         let metrics = Metrics::new("0").unwrap();
         let mut serving = JoinSet::new();
         serving.spawn(serve(
-            listener,
+            Listener::Tcp(listener),
+            None,
             service.clone(),
             metrics.clone(),
             options,

@@ -46,16 +46,8 @@ pub struct StandbyFences {
 }
 
 impl StandbyFences {
-    /// Creates the instance for a mirror with no fence but that of `policy`. Sends no request yet.
-    pub fn new(context: MirrorContext, policy: ReadOnlyPolicy) -> Self {
-        let settings = Settings {
-            read_only: policy,
-            ..Settings::default()
-        };
-        Self::with_settings(context, settings)
-    }
-
-    pub fn with_settings(context: MirrorContext, settings: Settings) -> Self {
+    /// Sends no request yet.
+    pub fn new(context: MirrorContext, settings: Settings) -> Self {
         Self {
             context,
             settings,
