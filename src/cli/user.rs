@@ -37,7 +37,6 @@ fn role_parser() -> impl TypedValueParser<Value = Role> {
 
 /// Why `user` failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum UserError {
     /// The password cannot be read.
     #[error(transparent)]

@@ -50,7 +50,6 @@ const MAX_PASSES: u32 = 10;
 
 /// Why records could not be saved. Nothing may be deleted or truncated then.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RescueError {
     /// One of the logs cannot be read.
     #[error("cannot read the records to save")]

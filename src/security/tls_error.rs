@@ -12,7 +12,6 @@ use super::watched::FileError;
 
 /// Why there is no TLS connection.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TlsError {
     /// Our certificate or key files cannot be used.
     #[error("the files for TLS cannot be used: {0}")]

@@ -10,7 +10,6 @@ use zeroize::Zeroizing;
 
 /// Why a line cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StdinError {
     /// Reading failed.
     #[error("cannot read standard input: {0}")]

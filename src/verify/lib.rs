@@ -138,7 +138,6 @@ impl Progress {
 
 /// Why nothing could be compared.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum VerifyError {
     /// A cluster did not list its topics.
     #[error(transparent)]

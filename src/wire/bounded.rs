@@ -18,7 +18,6 @@ const COPIED_BELOW_BYTES: usize = 256;
 
 /// An error in the bytes of a message. Offsets count from the start of the reader's bytes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DecodeError {
     /// The bytes end inside a value.
     #[error("{field}: needs {needed} bytes at byte {at}, only {left} are left")]

@@ -50,7 +50,6 @@ pub struct VerifyArgs {
 
 /// Why `verify` has no result.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum VerifyCommandError {
     /// The configuration does not have the mirror.
     #[error(transparent)]

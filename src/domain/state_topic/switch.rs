@@ -6,7 +6,6 @@ use std::time::Duration;
 
 /// The steps of a switch, in order. A switch can be aborted (given up) before [`SwitchStep::Stop`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum SwitchStep {
     /// Checks states, lag, transactions and permissions.
     #[default]

@@ -34,7 +34,6 @@ pub fn is_retriable_admin_error(code: ErrorCode) -> bool {
 
 /// Why an administrative request failed.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum AdminError {
     /// The broker did not respond.
     #[error(transparent)]

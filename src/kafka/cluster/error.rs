@@ -18,7 +18,6 @@ use crate::network::label::Label;
 
 /// Why a metadata refresh failed.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum ClusterError {
     /// No broker can be reached.
     Connect {

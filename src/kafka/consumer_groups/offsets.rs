@@ -52,7 +52,6 @@ const BATCHES_IN_FLIGHT: usize = 20;
 
 /// Why a request about groups has no usable response.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum GroupCallError {
     /// The broker cannot be reached.
     #[error(transparent)]

@@ -98,7 +98,6 @@ impl StateTopicName {
 
 /// Why a member terminates. After any other error it retries indefinitely.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum GroupError {
     /// Another process with our id is running.
     #[error(

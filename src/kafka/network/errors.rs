@@ -18,7 +18,6 @@ use truemirror_wire::sasl::{Mechanism, ScramError};
 
 /// Why a connection has ended.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LostReason {
     /// We closed the connection, or its last handle was dropped.
     #[error("closed locally")]
@@ -85,7 +84,6 @@ pub struct UnsupportedVersion {
 
 /// Why a request has no response.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RequestError {
     /// The connection was lost before the request was sent.
     #[error("{api} was not sent: the connection is closed")]
@@ -182,7 +180,6 @@ impl RequestError {
 
 /// Why there is no connection to a broker.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ConnectError {
     /// The host name cannot be resolved.
     #[error("cannot resolve {host}")]
@@ -339,7 +336,6 @@ pub fn is_access_failure(error: &ConnectError) -> bool {
 
 /// Why SASL authentication failed.
 #[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum LoginError {
     /// The password or the token file cannot be read.
     #[error("cannot read the secret for authentication")]
@@ -447,7 +443,6 @@ fn mechanism_remedy(offered: &str) -> &'static str {
 
 /// Why there is no token.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TokenError {
     /// The client secret cannot be read.
     #[error("the client secret is missing")]

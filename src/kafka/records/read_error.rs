@@ -14,7 +14,6 @@ use crate::network::connection::RequestError;
 
 /// Why a range of a log cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     /// The log does not contain the offset: it was removed, or not written yet.
     #[error(
@@ -105,7 +104,6 @@ pub enum ReadError {
 
 /// A retriable error: the next attempt may succeed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TransientError {
     /// The partition has no leader that we know of.
     #[error("the partition has no leader")]

@@ -49,7 +49,6 @@ use self::text::configuration;
 
 /// The errors of `init`.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum InitError {
     /// An argument is missing, and there is no terminal.
     #[error("{flag} is missing: add it, or run the command in a terminal")]

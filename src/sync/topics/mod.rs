@@ -138,7 +138,6 @@ pub struct TopicsOptions {
 
 /// Why a mirror cannot prepare any topic.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TopicsError {
     /// Source and destination are the same cluster. Nothing was created or changed.
     #[error(

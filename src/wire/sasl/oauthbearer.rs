@@ -23,7 +23,6 @@ const AFTER_TOKEN: &[u8] = b"\x01\x01";
 
 /// A token that cannot be sent. The token is not quoted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum TokenError {
     /// No token.
     #[error("the bearer token is empty")]

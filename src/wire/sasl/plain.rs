@@ -10,7 +10,6 @@ const NUL: char = '\0';
 
 /// A PLAIN message that cannot be built or accepted. The error quotes no part of the message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum PlainError {
     /// More bytes than a SASL message may have.
     #[error("a PLAIN message of {bytes} bytes, at most {MAX_MESSAGE_BYTES} are accepted")]

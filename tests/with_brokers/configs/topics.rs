@@ -560,9 +560,7 @@ async fn mirroring_a_cluster_to_itself_is_rejected() {
     let mut topics = Topics::start(source, source, &["never-there"]);
     let ended = timeout(HANG, topics.running.join_next()).await.unwrap();
     let error = ended.unwrap().unwrap().unwrap_err();
-    let TopicsError::SameCluster { cluster_id } = error else {
-        panic!("{error}");
-    };
+    let TopicsError::SameCluster { cluster_id } = error;
     assert_eq!(&*cluster_id, source.cluster_id());
 }
 

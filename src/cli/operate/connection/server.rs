@@ -123,7 +123,6 @@ fn outcome_advice(error: &RequestError) -> &'static str {
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum OperateError {
     /// The connection failed.
     #[error("{}", connect_failure(.server, .source))]

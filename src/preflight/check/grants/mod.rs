@@ -271,7 +271,6 @@ fn shortcut(sites: &Sites, account: &Account<'_>, options: &GrantOptions) -> Opt
 
 /// The output of `check --grants`.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Grants {
     /// Only commands, with an empty line between two clusters. With `--strimzi`, a YAML document
     /// for each cluster.

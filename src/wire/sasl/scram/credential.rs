@@ -21,7 +21,6 @@ const MAX_TEXT_BYTES: usize = 512;
 
 /// A credential that cannot be made or read. No part of it is quoted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum CredentialError {
     /// The password is empty or contains NUL. HMAC pads a short key with NULs, so two passwords
     /// could have the same keys.

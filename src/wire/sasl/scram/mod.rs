@@ -143,7 +143,6 @@ pub struct IterationsError {
 
 /// Why an exchange failed. The error quotes no part of a peer's message except its error text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ScramError {
     /// More bytes than a SASL message may have.
     #[error("a {message} message of {bytes} bytes, at most {MAX_MESSAGE_BYTES} are accepted")]
