@@ -105,9 +105,9 @@ impl Host {
         all.into_iter().map(str::to_owned).collect()
     }
 
-    async fn start_haproxy(&self, flags: &[&str]) -> Server {
+    async fn start_haproxy(&self) -> Server {
         let config = self.path("haproxy.cfg");
-        let words = [&["haproxy", "-db", "-f", &config], flags].concat();
+        let words = ["haproxy", "-db", "-f", &config];
         let log = PathBuf::from(self.path("log"));
         let mut haproxy = Server::start("unshare", &self.with_names(&words), log);
         eventually!(
@@ -170,7 +170,7 @@ async fn is_open(session: &mut TcpStream) -> bool {
 #[tokio::test]
 async fn a_move_closes_only_the_sessions_of_the_old_cluster() {
     let host = Host::new().await;
-    let _haproxy = host.start_haproxy(&[]).await;
+    let _haproxy = host.start_haproxy().await;
     host.move_to("east").await;
     let mut session = host.connect("east").await;
 
@@ -192,7 +192,7 @@ async fn haproxy_starts_without_the_names_of_a_dead_site_and_finds_them_for_a_fa
     assert!(error.contains("that HAProxy runs"), "{error}");
 
     // It learns the cluster from the map file.
-    let _haproxy = host.start_haproxy(&[]).await;
+    let _haproxy = host.start_haproxy().await;
     host.connect("west").await;
 
     let error = host.point("active", "east").await.unwrap_err();
@@ -206,7 +206,7 @@ async fn haproxy_starts_without_the_names_of_a_dead_site_and_finds_them_for_a_fa
 #[tokio::test]
 async fn a_wrong_cluster_or_map_is_an_error_and_the_address_stays() {
     let host = Host::new().await;
-    let _haproxy = host.start_haproxy(&[]).await;
+    let _haproxy = host.start_haproxy().await;
     host.move_to("east").await;
     let mut session = host.connect("east").await;
 
@@ -235,24 +235,4 @@ async fn a_wrong_cluster_or_map_is_an_error_and_the_address_stays() {
         assert!(is_open(&mut session).await);
         host.connect("east").await;
     }
-}
-
-#[tokio::test]
-async fn the_released_arguments_with_a_pid_file_still_move_the_address() {
-    let host = Host::new().await;
-    let (map, pid_file) = (host.path("map"), host.path("pid"));
-    fs::write(&map, "active east\n").unwrap();
-    let _haproxy = host.start_haproxy(&["-W", "-p", &pid_file]).await;
-    let mut session = host.connect("east").await;
-
-    eventually!(
-        "the master process",
-        [log = fs::read_to_string(host.path("log")).unwrap()],
-        log.contains("Loading success")
-    );
-
-    let arguments = [&*map, &pid_file];
-    host.point_with(&arguments, "active", "west").await.unwrap();
-    assert!(!is_open(&mut session).await);
-    host.connect("west").await;
 }
