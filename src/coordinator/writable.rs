@@ -131,7 +131,7 @@ impl Unwritable {
         match self {
             Self::Internal => {
                 "choose a different state.topic, and migrate the states with truemirror \
-                 move-states: docs/runbook/state-topic.md#move-the-states"
+                 move-states: docs/runbook/state-topic.md#move-the-state-to-another-topic"
                     .to_owned()
             }
             Self::Denied => tools.remedy(&["Write"], &["--topic", name]),

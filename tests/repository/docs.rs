@@ -122,12 +122,7 @@ fn the_protocol_page_lists_every_call_with_its_key() {
 /// The anchors that GitHub gives to the headings of a page.
 fn anchors(page: &str) -> BTreeSet<String> {
     let (text, _) = split_code_blocks(page);
-    // A reworded heading keeps the anchor that released programs print.
-    let mut found: BTreeSet<String> = text
-        .lines()
-        .filter_map(|line| line.strip_prefix("<a id=\"")?.strip_suffix("\"></a>"))
-        .map(str::to_owned)
-        .collect();
+    let mut found = BTreeSet::new();
 
     for line in text.lines().filter(|line| line.starts_with('#')) {
         let heading = line.trim_start_matches('#').trim().to_lowercase();
