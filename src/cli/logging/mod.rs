@@ -17,7 +17,7 @@ use tracing_subscriber::{EnvFilter, Layer};
 use truemirror_config::{Log, LogFormat};
 
 use self::audit::WithAuditLines;
-use self::targets::{ReleasedTargets, directives_for_modules};
+use self::targets::{WithTargets, directives_for_modules};
 
 /// Starts the log of a command. `RUST_LOG` takes precedence over `log.level`. Fails if the
 /// directives are invalid.
@@ -54,12 +54,12 @@ fn start(log: &Log, keeps_audit_lines: bool) -> Result<(), String> {
     let lines = match log.format {
         LogFormat::Text => lines
             .with_ansi(has_colours)
-            .map_event_format(|format| ReleasedTargets::text(format.with_ansi(has_colours)))
+            .map_event_format(|format| WithTargets::text(format.with_ansi(has_colours)))
             .boxed(),
         LogFormat::Json => lines
             .json()
             .flatten_event(true)
-            .map_event_format(ReleasedTargets::json)
+            .map_event_format(WithTargets::json)
             .boxed(),
     };
 

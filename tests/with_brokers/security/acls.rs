@@ -189,7 +189,7 @@ pub(crate) async fn wait_rules(cluster: &KafkaCluster, wanted: &[Rule]) {
 }
 
 /// Logs every round of ACL sync.
-const VERBOSE: [(&str, &str); 1] = [("RUST_LOG", "info,truemirror::sync::acls=debug")];
+const VERBOSE: [(&str, &str); 1] = [("RUST_LOG", "info,truemirror::sync::access::acls=debug")];
 
 /// Waits until three more sync rounds have logged these words.
 async fn wait_logged_rounds(daemon: &Daemon, words: &str) {

@@ -212,12 +212,13 @@ fn help_version_and_usage_errors_are_informative() {
 }
 
 #[test]
-fn log_filters_and_targets_of_released_versions_still_work() {
+fn a_log_filter_accepts_the_target_that_the_log_shows() {
     for (format, target) in [
-        ("text", " truemirror::kafka::contact: "),
-        ("json", r#""target":"truemirror::kafka::contact""#),
+        ("text", " truemirror::kafka::cluster::contact: "),
+        ("json", r#""target":"truemirror::kafka::cluster::contact""#),
     ] {
-        let log = format!("format = '{format}'\nlevel = 'off,truemirror::kafka::contact=debug'");
+        let log =
+            format!("format = '{format}'\nlevel = 'off,truemirror::kafka::cluster::contact=debug'");
         let first = Daemon::start("bind = '127.0.0.1:0'", &log).line("");
         assert!(first.contains(target), "{first}");
     }

@@ -41,7 +41,7 @@ async fn a_command_is_logged_with_the_name_of_its_certificate_at_any_log_level()
     let pause = "--mirror test --topics orders --timeout 2s --command-config";
     let pause = Vec::from_iter(pause.split(' ').chain(alice.to_str()));
 
-    for level in ["warn", "off", "error,truemirror::server::dispatch=off"] {
+    for level in ["warn", "off", "error,truemirror::server::command_log=off"] {
         let settings = format!(
             "client_ca_file = {:?}\n[log]\nlevel = '{level}'",
             test_ca.ca_file()
