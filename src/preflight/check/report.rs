@@ -143,7 +143,7 @@ impl CheckReport {
         self.rows.push(Row {
             check: check.to_owned(),
             label: label.to_owned(),
-            title: title_of(check),
+            title: None,
             place: None,
             result,
             found: found.text,
@@ -160,16 +160,6 @@ impl CheckReport {
 /// Lists the first five names, followed by the number of remaining ones.
 pub(super) fn some<T: AsRef<str>>(names: &[T]) -> String {
     abridged(names, 5)
-}
-
-/// Returns a clearer title for a check whose name is obscure but cannot change, because scripts
-/// rely on it.
-fn title_of(check: &str) -> Option<&'static str> {
-    match check {
-        "groups of a repair" => Some("consumer groups"),
-        "right to write markers" => Some("permission to write markers"),
-        _ => None,
-    }
 }
 
 #[cfg(test)]
