@@ -13,8 +13,6 @@ use truemirror_domain::failback::polls::{FOLLOWER_TIMEOUT, Poll, PollLog, SitePo
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::differences::DifferenceKind;
-use truemirror_kafka::network::errors::RequestError;
-use truemirror_kafka::network::peer::PeerError;
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 use truemirror_wire::mirror_rpc::DescribeFollowersRequest;
@@ -51,7 +49,6 @@ impl Followers {
         let log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
         SitePolls {
             polls: log.recent(self.started_at.elapsed()),
-            has_older_process: false,
         }
     }
 
@@ -63,15 +60,9 @@ impl Followers {
         let responses = self.others.ask(&request).await;
 
         let mut site = self.own_polls();
-        for response in responses {
-            match response {
-                Ok(response) => site.polls.extend(response.into_polls().polls),
-                Err(PeerError::Request(RequestError::UnsupportedVersion(_))) => {
-                    site.has_older_process = true;
-                }
-                // A follower that polls only an unreachable process would not learn of a failover.
-                Err(_) => {}
-            }
+        // A follower that polls only an unreachable process would not learn of a failover.
+        for response in responses.into_iter().flatten() {
+            site.polls.extend(response.into_polls().polls);
         }
         site
     }
@@ -155,13 +146,7 @@ impl FollowerWatch<'_> {
         let now = Instant::now();
         let mut deadline = self.deadline.unwrap_or_else(|| now + self.first_wait());
 
-        // During an upgrade, an older process may be receiving the polls.
-        let silence = if site.has_older_process {
-            Some(Duration::ZERO)
-        } else {
-            site.silence()
-        };
-        if let Some(silence) = silence {
+        if let Some(silence) = site.silence() {
             deadline = deadline.max(now + FOLLOWER_TIMEOUT.saturating_sub(silence));
         }
         self.deadline = Some(deadline);

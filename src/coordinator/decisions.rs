@@ -566,10 +566,9 @@ decisions! {
         mirror: &Arc<str>,
         options: SwitchOptions,
         is_selected: impl Fn(&Arc<str>) -> bool + Send + 'static,
-        dry_run: bool,
-        may_mark: bool
+        dry_run: bool
     ) -> Result<Selected, SwitchRefusal> {
-        draft.begin_switch(mirror, options, is_selected, dry_run, may_mark)
+        draft.begin_switch(mirror, options, is_selected, dry_run)
     }
 
     /// Updates the state record of a switch, if it is still at the step `from`. See

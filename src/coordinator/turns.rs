@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use truemirror_domain::failback::planner::{Act, Plan, plan};
 use truemirror_domain::failback::snapshot::Link;
-use truemirror_domain::release::Release;
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 
@@ -82,7 +81,7 @@ impl Handle {
             fingerprint,
             pair,
         } = identity;
-        let may_end = is_confirmed && pair.is_some() && self.all_run(Release::NOTES);
+        let may_end = is_confirmed && pair.is_some();
 
         self.decide(&mirror, move |draft, mirror| {
             let old = draft.mirror(mirror).map(|old| &old.source_cluster_id);

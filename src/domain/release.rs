@@ -1,30 +1,45 @@
-//! Compares the versions of processes, so that a process uses a feature only if its peers know it.
+//! The one check of versions. A process or a command works with this release and the previous one,
+//! because an older one would misread state records and requests.
+//!
+//! Callers pass only the version of a running process, or of a group member whose session has not
+//! expired. A stored version would block forever.
 
-/// The major and minor version of a release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Release(u32, u32);
+use std::fmt::Display;
 
-impl Release {
-    /// Appends nothing after a stop, even without an epoch barrier.
-    pub const QUIET_STOP: Self = Self(0, 2);
-    /// Removes the state records of a topic that has the note `Ended`.
-    pub const NOTES: Self = Self(0, 3);
-    /// Does not mistake `finish` for a failover.
-    pub const FINISH: Self = Self(0, 5);
-    /// Removes a read fence in a failover, and does not sync it like any other ACL.
-    pub const READ_FENCE: Self = Self(0, 6);
-    /// Knows the step `Restore` of a switch, and switches whose topics are marked by notes.
-    pub const SHORT_SWITCH: Self = Self(0, 7);
+/// The major and minor version of the previous release.
+const OLDEST_PARTNER: (u32, u32) = (0, 7);
 
-    /// True if a process of this `version` lacks the features of the release. Every release has
-    /// announced a version that can be parsed, so any other text comes from a later one.
-    pub fn is_newer_than(self, version: &str) -> bool {
-        let mut numbers = version.split('.').map(str::parse);
-        match (numbers.next(), numbers.next()) {
-            (Some(Ok(major)), Some(Ok(minor))) => Self(major, minor) < self,
-            _ => false,
-        }
+/// A partner is too old to work with this version.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{fact}; {}", Self::REMEDY)]
+pub struct OlderVersion {
+    /// Which process runs which version.
+    pub fact: String,
+}
+
+impl OlderVersion {
+    pub const REMEDY: &str = "stop all older processes at all sites, and only then start the new \
+                              version: see CHANGELOG.md";
+}
+
+/// Fails if `process`, which runs `version`, is older than the previous release. Every release has
+/// announced a version that starts with two numbers, so any other text comes from a later one.
+pub fn check_version(process: impl Display, version: &str) -> Result<(), OlderVersion> {
+    if major_and_minor(version).is_none_or(|release| release >= OLDEST_PARTNER) {
+        return Ok(());
     }
+
+    let (major, minor) = OLDEST_PARTNER;
+    let fact = format!(
+        "{process} runs truemirror {version}, but this version works only with {major}.{minor} or \
+         later"
+    );
+    Err(OlderVersion { fact })
+}
+
+fn major_and_minor(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    Some((numbers.next()??, numbers.next()??))
 }
 
 #[cfg(test)]
@@ -32,19 +47,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_compared_by_number() {
-        for (version, is_older) in [
-            ("0.6.0", true),
-            ("0.6.12", true),
-            ("0.7.0", false),
-            ("0.10.0", false),
-            ("1.0.0-rc1", false),
+    fn only_versions_before_the_previous_release_are_rejected() {
+        for (version, is_accepted) in [
+            ("0.1.0", false),
+            ("0.6.12", false),
+            ("0.7.0", true),
+            (env!("CARGO_PKG_VERSION"), true),
+            ("0.10.0", true),
+            ("1.0.0-rc1", true),
+            ("unknown", true),
         ] {
-            assert_eq!(
-                Release::SHORT_SWITCH.is_newer_than(version),
-                is_older,
-                "{version}"
-            );
+            let outcome = check_version("process a", version);
+            assert_eq!(outcome.is_ok(), is_accepted, "{version}");
         }
+    }
+
+    #[test]
+    fn the_error_names_the_process_its_version_and_the_upgrade_step() {
+        let error = check_version("process a at east", "0.6.0").unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "process a at east runs truemirror 0.6.0, but this version works only with 0.7 or \
+             later; stop all older processes at all sites, and only then start the new version: \
+             see CHANGELOG.md"
+        );
     }
 }

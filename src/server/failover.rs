@@ -60,11 +60,6 @@ impl MirrorService {
         let model = self.states.model();
         let patterns = parse_patterns(&request.patterns)?;
         self.check_mirror_exists(mirror)?;
-        if !request.dry_run
-            && let Some(reason) = self.states.old_version_blocker()
-        {
-            warn!(%mirror, reason, "the stop is still in progress; do not start producers yet");
-        }
 
         let named: BTreeSet<Arc<str>> = request
             .topics

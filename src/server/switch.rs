@@ -10,7 +10,6 @@ use truemirror_coordinator::{Pairing, TurnError};
 use truemirror_domain::failback::direction::MirrorPhase;
 use truemirror_domain::failback::planner::WaitCause;
 use truemirror_domain::failback::snapshot::Direction;
-use truemirror_domain::release::Release;
 use truemirror_domain::shard::{Command, Refusal, StopOptions};
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -103,10 +102,9 @@ impl MirrorService {
             .names
             .retain(|name| unrecorded.binary_search(name).is_err());
 
-        let may_mark = self.states.all_run(Release::SHORT_SWITCH);
         let selected = self
             .states
-            .begin_switch(&mirror, options.clone(), is_selected, dry_run, may_mark)
+            .begin_switch(&mirror, options.clone(), is_selected, dry_run)
             .await?
             .map_err(|refusal| Refusal::Elsewhere(refusal.to_string().into()))?;
         let mut result = SwitchResult {

@@ -3,8 +3,8 @@
 //! the next action to `planner`. "This site" is the destination, and "the other site" the source.
 //!
 //! One command is later than another only if its site had accepted the other. If neither site had,
-//! there is a conflict. A site may still run truemirror 0.3.0, which stores no commands. Its stops
-//! are ordered by turn number.
+//! there is a conflict. A mirror without a pair stores no commands, and neither did version 0.3.0.
+//! Such stops are ordered by turn number.
 
 use std::cmp::Ordering;
 
@@ -394,8 +394,8 @@ impl Positions {
             _ => ours.seen_ms().max(theirs.own().map(|last| last.time_ms)),
         };
 
-        // The other site's stop has no command, as with version 0.3.0. That version compares only
-        // turn numbers, so this command needs a higher turn to count as later than that stop.
+        // The other site's stop has no command, so only turn numbers order it. This command needs a
+        // higher turn to count as later than that stop.
         let outbids_stop = direction == Direction::Source
             && self.link.counts_turns()
             && theirs.role() == Role::Active

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use super::active::{Answer, State};
 
 /// The request header in which a follower reports the generation that its command has applied, or
-/// `none`. It is not a query parameter, because version 0.6.0 rejects unknown ones.
+/// `none`.
 pub const APPLIED_GENERATION_HEADER: &str = "truemirror-applied-generation";
 
 /// An answer, and the cluster at the site that gave it.

@@ -24,7 +24,7 @@ const MAX_FOLLOWERS: usize = 1_000;
 /// What a follower says about its address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Applied {
-    /// Version 0.6.0 and most other tools say nothing.
+    /// Most other tools say nothing.
     Unstated,
     /// The follower's command has not succeeded yet, or has failed since.
     Nothing,
@@ -132,8 +132,6 @@ fn progress_of(applied: Applied, answer: &Result<Answer<Side>, Unknown>) -> Prog
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SitePolls {
     pub polls: Vec<SeenPoll>,
-    /// A process has version 0.6.0, which answers polls but does not record them.
-    pub has_older_process: bool,
 }
 
 /// What has become of the shared address after a move to this site.
@@ -181,9 +179,7 @@ impl SitePolls {
         }));
 
         if concerned.is_empty() {
-            return if self.has_older_process {
-                AddressOutcome::Unknown
-            } else if self.polls.is_empty() {
+            return if self.polls.is_empty() {
                 AddressOutcome::NoFollower
             } else {
                 AddressOutcome::Stays
@@ -225,10 +221,7 @@ mod tests {
     }
 
     fn site(polls: Vec<SeenPoll>) -> SitePolls {
-        SitePolls {
-            polls,
-            has_older_process: false,
-        }
+        SitePolls { polls }
     }
 
     #[test]
@@ -340,17 +333,5 @@ mod tests {
             let outcome = site(seen.collect()).after_move(&moved, seconds(5));
             assert_eq!(outcome, expected, "{polls:?}");
         }
-    }
-
-    #[test]
-    fn no_poll_proves_nothing_while_a_process_does_not_record_them() {
-        let polls = SitePolls {
-            polls: Vec::new(),
-            has_older_process: true,
-        };
-        assert_eq!(
-            polls.after_move(&BTreeSet::new(), seconds(5)),
-            AddressOutcome::Unknown
-        );
     }
 }

@@ -373,13 +373,17 @@ impl Code {
                 ..usual
             },
 
+            Self::OlderVersion => Rules {
+                in_check: InCheck::Fails,
+                in_finish: InFinish::Blocks,
+                ..usual
+            },
+
             // Findings of a migration.
-            Self::NotWritable | Self::OlderVersion | Self::StopRuns | Self::RetentionShortened => {
-                Rules {
-                    in_finish: InFinish::Blocks,
-                    ..usual
-                }
-            }
+            Self::NotWritable | Self::StopRuns | Self::RetentionShortened => Rules {
+                in_finish: InFinish::Blocks,
+                ..usual
+            },
             Self::ForeignWriter => Rules {
                 in_finish: InFinish::BlocksPair,
                 ..usual

@@ -44,11 +44,6 @@ pub enum SwitchRefusal {
     Unmirrored(Arc<str>),
     #[error("the command names too many topics; select them with a regular expression instead")]
     TooManyNames,
-    #[error(
-        "a process of an older version cannot continue a switch of so many topics; upgrade all \
-         processes of this site, or switch the topics in batches with --topics"
-    )]
-    TooManyTopics,
 }
 
 impl Shard {
@@ -65,15 +60,13 @@ impl Shard {
 
 impl Draft<'_> {
     /// Begins a switch of the topics that `is_selected` selects, or finds the running switch that has
-    /// them. A mirror runs one switch at a time. `may_mark` says that all processes know
-    /// [`Note::InSwitch`].
+    /// them. A mirror runs one switch at a time.
     pub fn begin_switch(
         &mut self,
         mirror: &Arc<str>,
         options: SwitchOptions,
         is_selected: impl Fn(&Arc<str>) -> bool,
         dry_run: bool,
-        may_mark: bool,
     ) -> Result<Selected, SwitchRefusal> {
         if let Some(topic) = options
             .names
@@ -106,9 +99,6 @@ impl Draft<'_> {
 
         if !fit_into_record(&options.names) {
             return Err(SwitchRefusal::TooManyNames);
-        }
-        if !may_mark && !fit_into_record(&selected.topics) {
-            return Err(SwitchRefusal::TooManyTopics);
         }
 
         if !dry_run && !selected.topics.is_empty() {
@@ -262,7 +252,7 @@ mod tests {
             draft.remember_mirror(&m, &"source".into(), false, 1);
             draft.begin_topic(&m, &"a".into());
             draft.begin_topic(&m, &"b".into());
-            let begun = draft.begin_switch(&m, SwitchOptions::default(), |_| true, !begins, true);
+            let begun = draft.begin_switch(&m, SwitchOptions::default(), |_| true, !begins);
             assert_eq!(begun.unwrap().id, i32::from(begins));
             for (offset, record) in (0..).zip(draft.finish()) {
                 shard.apply(offset, record);
@@ -276,17 +266,13 @@ mod tests {
     fn the_same_request_joins_a_running_switch_and_a_different_one_is_rejected() {
         let (shard, m, _) = switching();
         let mut draft = Draft::new(&shard);
-        let same = draft.begin_switch(&m, SwitchOptions::default(), |_| true, false, true);
+        let same = draft.begin_switch(&m, SwitchOptions::default(), |_| true, false);
         assert!(same.is_ok_and(|same| same.was_running && same.id == 1));
         let other = SwitchOptions {
             names: vec!["a".into()],
             ..SwitchOptions::default()
         };
-        assert!(
-            draft
-                .begin_switch(&m, other, |_| true, false, true)
-                .is_err()
-        );
+        assert!(draft.begin_switch(&m, other, |_| true, false).is_err());
         assert!(draft.finish().is_empty());
     }
 

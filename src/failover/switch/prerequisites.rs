@@ -35,10 +35,6 @@ impl Switcher {
         topics: &[Arc<str>],
         options: &SwitchOptions,
     ) -> Result<(), Event> {
-        if let Some(blocker) = self.context().states.old_version_blocker() {
-            return Err(Event::Blocker(blocker));
-        }
-
         if options.fence
             && let Err(error) = self.fence.check(topics).await
         {

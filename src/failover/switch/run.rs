@@ -17,11 +17,10 @@ use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::{Event, Progress, SwitchAction};
-use truemirror_domain::release::Release;
 use truemirror_domain::shard::{Command, StopOptions, SwitchRefusal};
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue, fit_into_record};
+use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_domain::status::JobName;
 use truemirror_domain::types::TopicPartition;
 use truemirror_readiness::Measured;
@@ -436,11 +435,6 @@ impl<'s> SwitchRun<'s> {
 
         if !partitions.added_topics.is_empty() {
             let mut topics = [partitions.added_topics, self.switch.topics.clone()].concat();
-            if !fit_into_record(&topics) && !self.all_run_short_switch() {
-                return Ok(Err(Event::Blocker(
-                    SwitchRefusal::TooManyTopics.to_string(),
-                )));
-            }
             topics.sort();
             self.switch.topics = topics;
             self.record(step, None).await?;
@@ -458,15 +452,6 @@ impl<'s> SwitchRun<'s> {
             ))),
             None => Ok(partitions.mirroring),
         })
-    }
-
-    /// True if all processes know `Release::SHORT_SWITCH`, and so can read a switch record that has
-    /// the step `Restore`.
-    fn all_run_short_switch(&self) -> bool {
-        self.switcher
-            .context()
-            .states
-            .all_run(Release::SHORT_SWITCH)
     }
 
     fn add_warning(&mut self, warning: String) {
@@ -527,11 +512,11 @@ impl<'s> SwitchRun<'s> {
         loop {
             match self.writability() {
                 Writability::Restored => break,
-                Writability::Writable(reason) if self.all_run_short_switch() => {
+                Writability::Writable(reason) => {
                     self.record_progress(SwitchStep::Restore, Some(&reason))
                         .await?;
                 }
-                Writability::Writable(reason) | Writability::NotYet(reason) => {
+                Writability::NotYet(reason) => {
                     self.record_progress(self.switch.step, Some(&reason))
                         .await?;
                 }
@@ -547,9 +532,7 @@ impl<'s> SwitchRun<'s> {
         }
 
         // The command tells the operator to start the clients when it sees this step.
-        if self.all_run_short_switch() {
-            self.record_progress(SwitchStep::Restore, None).await?;
-        }
+        self.record_progress(SwitchStep::Restore, None).await?;
 
         let topics = &self.switch.topics;
         let warnings = [

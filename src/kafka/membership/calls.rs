@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::timeout;
+use truemirror_domain::release::OlderVersion;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::api::groups::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest,
@@ -58,6 +59,8 @@ pub(super) enum MemberError {
     Fatal(GroupError),
     /// The member joins again, for this reason.
     Rejoin(&'static str),
+    /// The member leaves the group until this other member is gone.
+    OlderMember(OlderVersion),
     /// The member retries after a pause.
     Retry(CallError),
 }

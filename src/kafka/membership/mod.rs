@@ -37,6 +37,7 @@ mod lease;
 mod offering;
 mod options;
 mod twin;
+mod versions;
 
 use std::future::pending;
 use std::sync::Arc;
@@ -192,12 +193,18 @@ impl GroupMember {
     }
 
     async fn serve(&mut self) -> GroupError {
-        if let Some(address) = self.find_twin().await {
+        let members = self.describe_group().await.unwrap_or_default();
+        if let Some(address) = self.find_twin(&members).await {
             return GroupError::Twin {
                 group_id: Arc::clone(&self.options.group_id),
                 sidecar_id: Arc::clone(&self.options.identity.sidecar_id),
                 address,
             };
+        }
+
+        // Each assignment is checked too. This check spares the older processes a rebalance.
+        if let Err(older) = self.check_versions(&members) {
+            self.wait_for_upgrade(&older).await;
         }
 
         let mut reason = "started";
@@ -211,6 +218,15 @@ impl GroupMember {
                     // The first retry has no pause.
                     self.failures = self.failures.saturating_add(1);
                     self.pause(self.failures.saturating_sub(1)).await;
+                }
+                Err(MemberError::OlderMember(older)) => {
+                    self.leave().await;
+                    self.note_missed_generation();
+                    self.member_id = "".into();
+                    self.generation = -1;
+
+                    self.wait_for_upgrade(&older).await;
+                    reason = "the older members have left";
                 }
                 Err(MemberError::Retry(error)) => {
                     self.note_failure(&error);
@@ -297,6 +313,12 @@ impl GroupMember {
 
         let assignment = MemberAssignment::read(response.assignment, &self.options.state_topic)
             .map_err(CallError::from)?;
+        if let Err(older) = self.check_versions(&assignment.members) {
+            // The heartbeats need this generation while the partitions are released.
+            self.generation = generation;
+            return Err(MemberError::OlderMember(older));
+        }
+
         let inherited = || LeaderState::inherited(assignment.work_fingerprint);
         self.leading = leads.then(|| computed.unwrap_or_else(inherited));
         self.count_unowned();

@@ -5,14 +5,10 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::DescribeGroupsRequest;
 use tokio_util::task::TaskTracker;
-use truemirror_wire::api::admin::text;
-use truemirror_wire::consumer_protocol::{ConsumerProtocolSubscription, MemberData, decode};
 use truemirror_wire::mirror_rpc::{DescribeClusterMirrorsRequest, PEER_CLIENT_ID};
 
 use super::{GroupMember, Identity};
-use crate::cluster::Lane;
 use crate::network::connect::Address;
 use crate::network::peer;
 
@@ -21,25 +17,14 @@ use crate::network::peer;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 impl GroupMember {
-    /// The address at which another process with our ID responds. `None` if there is none, or if
-    /// the group or that process does not respond.
-    pub(super) async fn find_twin(&mut self) -> Option<Address> {
-        let connection = self.calls.connection(Lane::Control).await.ok()?;
-        let group = text(&self.options.group_id);
-        let request = DescribeGroupsRequest::default().with_groups(vec![group]);
-        let response = connection
-            .call(&request, self.calls.short_timeout())
-            .await
-            .ok()?;
-
+    /// The address at which another process with our ID responds. `None` if the `members` of the
+    /// group have none, or if that process does not respond.
+    pub(super) async fn find_twin(&self, members: &[Identity]) -> Option<Address> {
         let own_identity = &self.options.identity;
-        let mut members = response.groups.into_iter().flat_map(|group| group.members);
-        let known = members.find(|member| {
-            member.group_instance_id.as_deref() == Some(&*own_identity.sidecar_id)
-        })?;
-        let subscription: ConsumerProtocolSubscription = decode(known.member_metadata).ok()?;
-        let data: MemberData = decode(subscription.user_data?).ok()?;
-        let address = Identity::from_data(data).advertised;
+        let known = members
+            .iter()
+            .find(|member| member.sidecar_id == own_identity.sidecar_id)?;
+        let address = known.advertised.clone();
         if address == own_identity.advertised {
             return None;
         }

@@ -7,8 +7,11 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
+use truemirror_domain::release::{OlderVersion, check_version};
 use truemirror_wire::api::sasl::SaslHandshakeRequest;
-use truemirror_wire::mirror_rpc::{ListClusterMirrorsRequest, PEER_CLIENT_ID};
+use truemirror_wire::mirror_rpc::{
+    DescribeFollowersRequest, ListClusterMirrorsRequest, PEER_CLIENT_ID,
+};
 use truemirror_wire::schema::Request;
 
 use crate::network::connect::{Address, ConnectError};
@@ -28,6 +31,8 @@ pub enum PeerError {
     /// The listener does not respond.
     #[error(transparent)]
     Request(#[from] RequestError),
+    #[error(transparent)]
+    OlderVersion(#[from] OlderVersion),
     /// Another request is opening the connection, and that is taking too long.
     #[error("no connection to {address} within {} s", waited.as_secs_f64())]
     Waited {
@@ -65,6 +70,19 @@ pub fn lacks_credentials(connection: &Connection, secured: &Secured) -> bool {
     // A broker offers SASL on every port. A listener offers it only to a client that needs it.
     let is_listener = connection.offers::<ListClusterMirrorsRequest>(0);
     is_listener && connection.offers::<SaslHandshakeRequest>(0) && secured.has_no_login()
+}
+
+/// Fails if the listener at `address` belongs to a process that is too old. The calls that it offers
+/// show this without a further request: DescribeFollowers came with 0.7.0.
+pub fn check_listener_version(
+    connection: &Connection,
+    address: &Address,
+) -> Result<(), OlderVersion> {
+    let is_listener = connection.offers::<ListClusterMirrorsRequest>(0);
+    if !is_listener || connection.offers::<DescribeFollowersRequest>(0) {
+        return Ok(());
+    }
+    check_version(format_args!("the process at {address}"), "0.6.0 or earlier")
 }
 
 type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
@@ -109,7 +127,7 @@ impl Peers {
         &self,
         address: &Address,
         time_limit: Duration,
-    ) -> Result<Connection, ConnectError> {
+    ) -> Result<Connection, PeerError> {
         let slot = {
             let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(slots.entry(address.clone()).or_default())
@@ -124,6 +142,7 @@ impl Peers {
         let client_id = PEER_CLIENT_ID.into();
         let connection =
             connect(address, &self.secured, client_id, time_limit, &self.tasks).await?;
+        check_listener_version(&connection, address)?;
         *slot = Some(connection.clone());
         Ok(connection)
     }

@@ -34,7 +34,7 @@ use super::moves::size_limits::size_limit_findings;
 use super::sites::broker_limits::broker_limits_finding;
 use super::sites::clusters::{changed_prefix, cluster_findings, other_source};
 use super::sites::pair::pair_findings;
-use super::sites::processes::{process_findings, processes};
+use super::sites::processes::{older_process, process_findings, processes};
 use super::standby::comparison::{compare_clusters, log_differences};
 use super::standby::differences::difference_findings;
 use super::standby::durability::durability_findings;
@@ -124,6 +124,7 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
 
     let mut unchecked = Unchecked::default();
     findings.extend(process_findings(facts, &mut unchecked));
+    findings.extend(older_process(facts));
     findings.extend(conflict_finding(facts));
     findings.extend(changed_prefix(facts));
 

@@ -66,7 +66,7 @@ struct Followed {
 impl Followed {
     fn new(budget: Budget) -> Self {
         Self {
-            world: World::new([false; 2], budget),
+            world: World::new(budget),
             follower: Follower::default(),
             started_ms: [0; 2],
             switching_to: None,

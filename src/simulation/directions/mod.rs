@@ -13,7 +13,6 @@
 //!    write), automatically or with the command that `status` prints.
 
 mod following;
-mod old_version;
 mod site;
 mod world;
 
@@ -76,11 +75,7 @@ fn search(first: World) -> Result<usize, Fault> {
     let mut due = VecDeque::from([(first, Vec::new())]);
 
     while let Some((world, events)) = due.pop_front() {
-        // Skip the readiness check if both sites run version 0.3.0, whose `status` prints no
-        // command that this model could follow.
-        if !world.is_all_old()
-            && let Err(fault) = settle(world.clone(), &mut ready)
-        {
+        if let Err(fault) = settle(world.clone(), &mut ready) {
             return Err(Fault {
                 events: [events, fault.events].concat(),
                 ..fault
@@ -101,9 +96,9 @@ fn search(first: World) -> Result<usize, Fault> {
     Ok(seen.len())
 }
 
-fn assert_invariants_hold(old_sites: [bool; 2], budget: Budget) {
-    match search(World::new(old_sites, budget)) {
-        Ok(states) => println!("{states} states of {budget:?}, with the old sites {old_sites:?}"),
+fn assert_invariants_hold(budget: Budget) {
+    match search(World::new(budget)) {
+        Ok(states) => println!("{states} states of {budget:?}"),
         Err(Fault { law, events }) => panic!("{law}: {events:?}"),
     }
 }
@@ -125,7 +120,7 @@ fn all_orders_of_three_failovers_and_a_restart_keep_the_invariants() {
         restarts: 1,
         ..two_commands()
     };
-    assert_invariants_hold([false; 2], budget);
+    assert_invariants_hold(budget);
 }
 
 #[test]
@@ -134,7 +129,7 @@ fn all_orders_with_a_write_to_the_standby_keep_the_invariants() {
         stray_writes: 1,
         ..two_commands()
     };
-    assert_invariants_hold([false; 2], budget);
+    assert_invariants_hold(budget);
 }
 
 #[test]
@@ -143,7 +138,7 @@ fn all_orders_with_a_manual_failover_keep_the_invariants() {
         releases: 1,
         ..two_commands()
     };
-    assert_invariants_hold([false; 2], budget);
+    assert_invariants_hold(budget);
 }
 
 #[test]
@@ -152,7 +147,7 @@ fn all_orders_with_a_recreated_topic_keep_the_invariants() {
         new_topics: 1,
         ..two_commands()
     };
-    assert_invariants_hold([false; 2], budget);
+    assert_invariants_hold(budget);
 }
 
 #[test]
@@ -161,36 +156,5 @@ fn all_orders_with_a_rebuilt_cluster_keep_the_invariants() {
         rebuilds: 1,
         ..two_commands()
     };
-    assert_invariants_hold([false; 2], budget);
-}
-
-#[test]
-fn all_orders_with_one_site_on_an_old_version_keep_the_invariants() {
-    let budget = Budget {
-        commands: 3,
-        upgrades: 1,
-        ..two_commands()
-    };
-    for old_sites in [[true, false], [false, true]] {
-        assert_invariants_hold(old_sites, budget);
-    }
-}
-
-#[test]
-fn the_model_checker_finds_both_data_loss_bugs_of_version_0_3_0() {
-    let stray_write = Budget {
-        writes: 1,
-        stray_writes: 1,
-        ..Budget::default()
-    };
-
-    for (budget, cause) in [
-        (two_commands(), (0, Event::Failover)),
-        (stray_write, (1, Event::FollowClients)),
-    ] {
-        let fault = search(World::new([true; 2], budget)).unwrap_err();
-        println!("{fault:?}");
-        assert_eq!(fault.law, world::REMOVES_RECORDS);
-        assert!(fault.events.contains(&cause), "{fault:?}");
-    }
+    assert_invariants_hold(budget);
 }

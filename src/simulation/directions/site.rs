@@ -201,8 +201,6 @@ pub(super) struct Site {
     /// The other cluster was rebuilt, and this site's configuration does not have its new ID yet.
     pub(super) is_halted: bool,
 
-    /// The process has version 0.3.0.
-    pub(super) is_old: bool,
     /// The state topic of the other site, as the process last read it.
     pub(super) view: Option<Stored>,
     pub(super) take: Option<Take>,

@@ -9,14 +9,13 @@ use truemirror_domain::failback::planner::{Act, Plan, TopicPlan, plan};
 use truemirror_domain::failback::snapshot::{
     self, Direction, HeldConfigs, Link, Snapshot, TopicFacts,
 };
-use truemirror_domain::shard::{Command, FenceChange, StopOptions, TopicChange};
+use truemirror_domain::shard::{Command, FenceChange, StopOptions};
 use truemirror_domain::state_topic::commands::{Commands, PromotionCause};
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::{has_ended, is_gone};
 use truemirror_domain::types::TopicId;
 
-use super::old_version;
 use super::site::{Log, MIRROR, Site, TOPIC, Take};
 
 pub(super) const REMOVES_RECORDS: &str =
@@ -39,7 +38,6 @@ pub(super) struct Budget {
     pub(super) releases: u8,
     pub(super) new_topics: u8,
     pub(super) rebuilds: u8,
-    pub(super) upgrades: u8,
 }
 
 fn spend(count: &mut u8) -> Option<()> {
@@ -67,9 +65,6 @@ pub(super) enum Event {
     Fence,
     /// The daemon removes the records that only the standby has.
     Repair,
-    /// Version 0.3.0 stops mirroring a topic that is empty at the source but has a record at the
-    /// standby, on the assumption that the clients have moved there.
-    FollowClients,
 
     /// The operator configures the new ID of the other cluster, which was rebuilt.
     AcceptCluster,
@@ -87,13 +82,12 @@ pub(super) enum Event {
     ReleaseByHand,
     CreateTopicAgain,
     Rebuild,
-    Upgrade,
 }
 
 impl Event {
     /// All events: first the steps of the daemon, then the operator's remedies, then commands and
     /// faults.
-    pub(super) const ALL: [Self; 22] = [
+    pub(super) const ALL: [Self; 20] = [
         Self::ReadPair,
         Self::Settle,
         Self::Release,
@@ -104,7 +98,6 @@ impl Event {
         Self::Copy,
         Self::Fence,
         Self::Repair,
-        Self::FollowClients,
         Self::AcceptCluster,
         Self::Start,
         Self::Failover,
@@ -115,7 +108,6 @@ impl Event {
         Self::ReleaseByHand,
         Self::CreateTopicAgain,
         Self::Rebuild,
-        Self::Upgrade,
     ];
 }
 
@@ -127,8 +119,6 @@ pub(super) struct World {
     pub(super) clients: usize,
     /// The site that clients use for new topics: that of the last command for all topics.
     new_clients: usize,
-    /// The last command went to a process of version 0.3.0, which has recorded nothing.
-    pub(super) is_command_lost: bool,
     /// A logical clock that advances with each command.
     pub(super) now_ms: i64,
     /// How far the clock of each site is ahead.
@@ -151,26 +141,18 @@ fn require(condition: bool) -> Option<()> {
 
 impl World {
     /// A pair before its first start. The first site has an empty topic.
-    pub(super) fn new(old_sites: [bool; 2], budget: Budget) -> Self {
+    pub(super) fn new(budget: Budget) -> Self {
         let mut world = Self {
-            sites: old_sites.map(|is_old| Site {
-                is_old,
-                ..Site::default()
-            }),
+            sites: Default::default(),
             budget,
             clients: 0,
             new_clients: 0,
-            is_command_lost: false,
             now_ms: 0,
             clock_offsets_ms: [0; 2],
             generation: 0,
         };
         world.create_topic(0);
         world
-    }
-
-    pub(super) fn is_all_old(&self) -> bool {
-        self.sites.iter().all(|site| site.is_old)
     }
 
     /// True if the standby has the records of the active cluster, and the applications can write.
@@ -187,7 +169,7 @@ impl World {
                 && !source.is_halted
                 && !source.is_fenced
         };
-        is_ready_with(self.clients) || (self.is_command_lost && is_ready_with(1 - self.clients))
+        is_ready_with(self.clients)
     }
 
     /// Returns the next step if no more faults happen: the first step of a daemon that changes
@@ -235,7 +217,6 @@ impl World {
             Event::Release => self.release(site_index),
             Event::StoreCommands => self.store_commands(site_index),
             Event::Forget => self.forget(site_index),
-            Event::FollowClients => self.follow_clients(site_index),
             Event::AcceptCluster => self.accept_cluster(site_index),
             Event::Failover => self.move_clients(site_index, PromotionCause::Failover),
             Event::Switch => self.switch(site_index),
@@ -246,13 +227,6 @@ impl World {
             Event::Rebuild => self.rebuild(site_index),
             Event::Restart => {
                 spend(&mut self.budget.restarts)?;
-                self.sites[site_index].restart();
-                DONE
-            }
-            Event::Upgrade => {
-                require(self.sites[site_index].is_old)?;
-                spend(&mut self.budget.upgrades)?;
-                self.sites[site_index].is_old = false;
                 self.sites[site_index].restart();
                 DONE
             }
@@ -341,25 +315,9 @@ impl World {
     /// Returns the `Commands` state record for a new turn, if the process may start one according
     /// to its view of the other site.
     fn due_turn(&self, site_index: usize, is_by_operator: bool) -> Option<Commands> {
-        let site = &self.sites[site_index];
-        if !site.is_old {
-            let planned = self.topic_plan(site_index);
-            require(is_by_operator || planned.act == Act::Claim)?;
-            return planned.next_turn;
-        }
-
-        let ours = site.stored.record.as_ref();
-        let theirs = site.view.as_ref()?.record.as_ref();
-        require(if is_by_operator {
-            old_version::is_free(theirs)
-        } else {
-            self.sites[1 - site_index].log.is_some()
-                && old_version::takes_turn(ours, theirs, site.log.is_some())
-        })?;
-        Some(Commands {
-            turn: old_version::next_turn(ours, theirs),
-            ..Commands::default()
-        })
+        let planned = self.topic_plan(site_index);
+        require(is_by_operator || planned.act == Act::Claim)?;
+        planned.next_turn
     }
 
     fn begin_take(&mut self, site_index: usize, is_by_operator: bool) -> Applied {
@@ -395,8 +353,7 @@ impl World {
         read.read_pair(1);
         let prints_command = |site_index: usize| {
             let act = read.topic_plan(site_index).act;
-            !self.sites[site_index].is_old
-                && matches!(act, Act::Wait(reason) if reason.needs_operator())
+            matches!(act, Act::Wait(reason) if reason.needs_operator())
         };
         require((0..2).any(prints_command))?;
 
@@ -421,7 +378,6 @@ impl World {
 
         let site = &mut self.sites[site_index];
         let theirs = site.view.as_ref().and_then(|view| view.record.clone());
-        let commands_before = site.stored.commands;
         let is_started = site.stored.decide(|draft| {
             let is_started = draft.settle_claim(&MIRROR, &TOPIC, 0, turn);
             if let Some(theirs) = theirs
@@ -435,13 +391,9 @@ impl World {
             }
             is_started
         });
-        if site.is_old {
-            site.stored.commands = commands_before;
-        }
 
         if is_started && take.is_by_operator {
             self.clients = 1 - site_index;
-            self.is_command_lost = false;
         }
         DONE
     }
@@ -470,11 +422,7 @@ impl World {
         let site = &self.sites[site_index];
         let is_stopped = site.stored.record.is_some() && !site.stored.is_copying();
         require(!is_stopped)?;
-        require(if site.is_old {
-            site.stored.is_copying()
-        } else {
-            self.topic_plan(site_index).act == Act::Copy
-        })?;
+        require(self.topic_plan(site_index).act == Act::Copy)?;
 
         let (source, destination) = self.copied_logs(site_index)?;
         require(destination.is_none_or(|copy| source.records.starts_with(&copy.records)))?;
@@ -492,12 +440,9 @@ impl World {
             restored_configs: vec![("retention.ms".into(), None)],
             ..TopicValue::default()
         };
-        let is_old = site.is_old;
         site.stored.decide(|draft| {
             draft.remember_within_turn(&MIRROR, &TOPIC, held);
-            if !is_old {
-                draft.note_held(&MIRROR, &TOPIC);
-            }
+            draft.note_held(&MIRROR, &TOPIC);
         });
         site.has_lost_configs = false;
         DONE
@@ -524,11 +469,7 @@ impl World {
     }
 
     fn fence(&mut self, site_index: usize) -> Applied {
-        require(
-            self.sites[site_index].stored.is_copying()
-                && !self.sites[site_index].is_fenced
-                && !self.sites[site_index].is_old,
-        )?;
+        require(self.sites[site_index].stored.is_copying() && !self.sites[site_index].is_fenced)?;
         self.read_pair(site_index)?;
         let standby = self.topic_plan(site_index).fence.ok()?;
 
@@ -538,7 +479,7 @@ impl World {
             .decide(|draft| draft.change_fences(&MIRROR, vec![(Arc::clone(&TOPIC), change)]));
         site.is_fenced = true;
 
-        if site_index == self.clients && !self.is_command_lost {
+        if site_index == self.clients {
             return Some(Err(LOCKS_OUT));
         }
         DONE
@@ -549,7 +490,7 @@ impl World {
     fn repair(&mut self, site_index: usize) -> Applied {
         require(self.sites[site_index].stored.is_copying())?;
         self.read_pair(site_index)?;
-        require(self.sites[site_index].is_old || self.topic_plan(site_index).repair.is_ok())?;
+        require(self.topic_plan(site_index).repair.is_ok())?;
 
         let (source, copy) = self.copied_logs(site_index)?;
         let copy = copy?;
@@ -564,7 +505,7 @@ impl World {
             .as_mut()?
             .records
             .truncate(common);
-        if site_index == self.clients && (!self.is_command_lost || self.is_all_old()) {
+        if site_index == self.clients {
             return Some(Err(REMOVES_RECORDS));
         }
         DONE
@@ -582,7 +523,6 @@ impl World {
     }
 
     fn store_commands(&mut self, site_index: usize) -> Applied {
-        require(!self.sites[site_index].is_old)?;
         self.read_pair(site_index)?;
         let updates = self.plan(site_index).updates;
         require(!updates.is_empty())?;
@@ -609,21 +549,6 @@ impl World {
         DONE
     }
 
-    fn follow_clients(&mut self, site_index: usize) -> Applied {
-        require(self.is_all_old() && self.sites[site_index].stored.is_copying())?;
-        require(self.sites[site_index].view.as_ref()?.record.is_none())?;
-        let (source, copy) = self.copied_logs(site_index)?;
-        require(source.records.is_empty() && !copy?.records.is_empty())?;
-
-        let stored = &mut self.sites[site_index].stored;
-        stored.decide(|draft| {
-            draft
-                .change_topic(&MIRROR, &TOPIC, TopicChange::Stop, None)
-                .ok()
-        })?;
-        DONE
-    }
-
     fn accept_cluster(&mut self, site_index: usize) -> Applied {
         let site = &mut self.sites[site_index];
         require(site.is_halted && !site.stored.is_unfinished())?;
@@ -639,22 +564,22 @@ impl World {
 
         let command = self.command(site_index, cause);
         let site = &mut self.sites[site_index];
-        let command = (!site.is_old).then_some(&command);
         let options = StopOptions {
             seen_offset: None,
             dry_run: false,
             is_for_all: true,
             raise_epochs: false,
         };
-        let before = site.stored.clone();
         let outcomes = site.stored.decide(|draft| {
-            draft.stop_topics(&MIRROR, &[(Arc::clone(&TOPIC), None)], options, command)
+            draft.stop_topics(
+                &MIRROR,
+                &[(Arc::clone(&TOPIC), None)],
+                options,
+                Some(&command),
+            )
         });
         let is_accepted = outcomes.iter().all(Result::is_ok);
 
-        // Version 0.3.0 rejects a topic that it has never mirrored.
-        require(is_accepted || !site.is_old)?;
-        self.is_command_lost = site.is_old && site.stored == before;
         self.clients = site_index;
         self.new_clients = site_index;
 

@@ -20,7 +20,7 @@ const MOVED: &str = "A follower has pointed the shared address to west.";
 pub(super) enum Behaviour {
     Applies,
     CommandFails,
-    /// Like version 0.6.0.
+    /// Like a tool of the user's.
     StatesNothing,
 }
 

@@ -32,8 +32,8 @@ wire_struct! {
     pub struct DescribeFollowersResponse {
         error_code: ErrorCode [0..],
         error_message: Option<Arc<str>> [0..],
-        /// A process of the site does not record polls.
-        has_older_process: bool [0..],
+        /// Always false. It keeps its place, because the field is not tagged.
+        unused: bool [0..],
         polls: Vec<DescribedPoll> [0..],
     }
 }
@@ -68,7 +68,6 @@ impl DescribeFollowersResponse {
             }
         });
         Self {
-            has_older_process: site.has_older_process,
             polls: polls.collect(),
             ..Self::default()
         }
@@ -91,7 +90,6 @@ impl DescribeFollowersResponse {
         });
         SitePolls {
             polls: polls.collect(),
-            has_older_process: self.has_older_process,
         }
     }
 }

@@ -6,7 +6,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
+use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -21,7 +24,9 @@ use truemirror_wire::api::groups::{
     HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
     LeaveGroupRequest, LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use truemirror_wire::consumer_protocol::{ConsumerProtocolSubscription, decode};
+use truemirror_wire::consumer_protocol::{
+    ConsumerProtocolSubscription, MemberData, decode, encode,
+};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::schema::Request;
 
@@ -42,7 +47,7 @@ enum Fault {
     Cut,
 }
 
-/// A coordinator of a group of one.
+/// A coordinator of a group whose other members do nothing.
 #[derive(Default)]
 struct Fake {
     address: Option<SocketAddr>,
@@ -54,6 +59,23 @@ struct Fake {
     /// While true, JoinGroup gets no response and heartbeats get REBALANCE_IN_PROGRESS.
     rebalancing: bool,
     mute: bool,
+    /// The ID and the version of each member besides the one under test.
+    others: Vec<(&'static str, &'static str)>,
+}
+
+fn metadata_of(id: &str, version: &str) -> Bytes {
+    let data = MemberData {
+        sidecar_id: id.into(),
+        host: "me".into(),
+        port: 1,
+        version: version.into(),
+        ..Default::default()
+    };
+    let subscription = ConsumerProtocolSubscription {
+        user_data: Some(encode(&data).unwrap()),
+        ..Default::default()
+    };
+    encode(&subscription).unwrap()
 }
 
 impl Fake {
@@ -104,6 +126,16 @@ impl Fake {
                 },
             ));
         }
+        if asked.is::<DescribeGroupsRequest>() {
+            self.asked
+                .push((DescribeGroupsRequest::NAME, Instant::now()));
+            let members = self.others.iter().map(|(id, version)| {
+                DescribedGroupMember::default().with_member_metadata(metadata_of(id, version))
+            });
+            let group = DescribedGroup::default().with_members(members.collect());
+            let response = DescribeGroupsResponse::default().with_groups(vec![group]);
+            return Some(asked.answer::<DescribeGroupsRequest>(&response));
+        }
         if let Some(fate) = met!(JoinGroupRequest) {
             let request: JoinGroupRequest = asked.body();
             let said: ConsumerProtocolSubscription =
@@ -124,16 +156,23 @@ impl Fake {
                     if error_code.is_none() {
                         self.generation += 1;
                     }
+                    let own = JoinGroupResponseMember {
+                        member_id: "m-1".into(),
+                        group_instance_id: request.group_instance_id,
+                        metadata: request.protocols[0].metadata.clone(),
+                    };
+                    let others = self.others.iter().filter(|(id, _)| *id != "me");
+                    let others = others.map(|(id, version)| JoinGroupResponseMember {
+                        member_id: (*id).into(),
+                        group_instance_id: Some((*id).into()),
+                        metadata: metadata_of(id, version),
+                    });
                     asked.answer::<JoinGroupRequest>(&JoinGroupResponse {
                         error_code,
                         generation_id: self.generation,
                         leader: "m-1".into(),
                         member_id: "m-1".into(),
-                        members: vec![JoinGroupResponseMember {
-                            member_id: "m-1".into(),
-                            group_instance_id: request.group_instance_id,
-                            metadata: request.protocols[0].metadata.clone(),
-                        }],
+                        members: [own].into_iter().chain(others).collect(),
                         ..Default::default()
                     })
                 },
@@ -195,7 +234,19 @@ struct Member {
 
 impl Member {
     async fn start(fates: &[(i16, Fault)]) -> Self {
-        let fake = Arc::new(Mutex::new(Fake::default()));
+        Self::start_with(Fake::default(), fates).await
+    }
+
+    async fn start_beside(id: &'static str, version: &'static str) -> Self {
+        let fake = Fake {
+            others: vec![(id, version)],
+            ..Fake::default()
+        };
+        Self::start_with(fake, &[]).await
+    }
+
+    async fn start_with(fake: Fake, fates: &[(i16, Fault)]) -> Self {
+        let fake = Arc::new(Mutex::new(fake));
         for (api, fate) in fates {
             fake.lock()
                 .unwrap()
@@ -490,4 +541,49 @@ async fn a_normal_shutdown_keeps_the_membership_and_leaving_sends_leave_group() 
         assert_eq!(member.fake().count("LeaveGroup"), tries);
         assert!(!member.handle.lease().may_decide());
     }
+}
+
+#[tokio::test]
+async fn a_member_joins_only_after_an_older_member_is_gone() {
+    let member = Member::start_beside("old", "0.6.0").await;
+    member
+        .until("three descriptions", |fake, _| {
+            fake.count(DescribeGroupsRequest::NAME) >= 3
+        })
+        .await;
+    assert_eq!(member.fake().joins, []);
+
+    member.fake().others.clear();
+    member.settled(1).await;
+}
+
+#[tokio::test]
+async fn a_member_joins_beside_the_previous_release_and_replaces_its_own_older_predecessor() {
+    for (id, version) in [("previous", "0.7.0"), ("me", "0.1.0")] {
+        let member = Member::start_beside(id, version).await;
+        member
+            .until("the lease", |_, handle| handle.lease().may_decide())
+            .await;
+    }
+}
+
+#[tokio::test]
+async fn a_member_leaves_while_an_older_member_is_in_its_group() {
+    let member = Member::start(&[]).await;
+    member.settled(1).await;
+
+    member.fake().others.push(("old", "0.6.0"));
+    let rebalance = Fault::Code(ErrorCode::REBALANCE_IN_PROGRESS);
+    member.fake().fates.insert(BEAT, [rebalance].into());
+    member
+        .until("LeaveGroup, and two more descriptions", |fake, _| {
+            fake.count(LeaveGroupRequest::NAME) == 1 && fake.count(DescribeGroupsRequest::NAME) >= 3
+        })
+        .await;
+    assert!(!member.handle.lease().may_decide());
+    assert!(member.handle.membership().borrow().mirror.is_empty());
+    assert_eq!(member.fake().joins.len(), 2);
+
+    member.fake().others.clear();
+    member.settled(3).await;
 }

@@ -44,7 +44,7 @@ use super::direction::{MirrorPhase, Position, Positions};
 use super::snapshot::Site;
 use super::snapshot::{Direction, HeldConfigs, Link, Log, Snapshot, StateTopic, TopicFacts};
 use crate::side::{BySide, Side};
-use crate::state_topic::commands::{Commands, Promotion, PromotionCause, Scope};
+use crate::state_topic::commands::{Commands, PromotionCause, Scope};
 use crate::state_topic::values::TopicValue;
 use crate::types::TopicId;
 
@@ -79,8 +79,8 @@ struct Pair<'s> {
     /// The destination's state topic has lost state records, which may have included a command for
     /// all topics.
     may_have_lost_command: bool,
-    /// The other site runs version 0.3.0, and has made the source active for all topics. That
-    /// version stores no commands, so it never confirms that it has accepted one of ours.
+    /// The other site has made the source active for all topics without storing a command, as a
+    /// mirror without a pair does. Such a site never confirms that it has accepted one of ours.
     has_unrecorded_command: bool,
 }
 
@@ -202,16 +202,16 @@ fn direction_of_new_topics(
         return of_all_topics;
     }
 
-    // Version 0.3.0 stores a command for all topics only as a flag in each topic's state record. If
-    // such topics still have the direction that it gave them, no later command for all topics has
+    // A stop of all topics without a stored command leaves only a flag in each topic's state record.
+    // If such topics still have the direction that it gave them, no later command for all topics has
     // run, because that would have reversed them.
-    let of_old_version = common_direction(
+    let of_unrecorded_command = common_direction(
         topics
             .iter()
             .map(|topic| topic.direction_from_unrecorded_command()),
     );
-    if of_old_version != Direction::Open {
-        return of_old_version;
+    if of_unrecorded_command != Direction::Open {
+        return of_unrecorded_command;
     }
 
     if recorded != Direction::Open {
@@ -391,9 +391,8 @@ impl<'s> Topic<'s> {
         self.facts.is_selected && destination.is_written().unwrap_or(is_only_there)
     }
 
-    /// Returns the direction that this topic got from a stop of all topics with no stored command,
-    /// as in version 0.3.0. Returns `Open` if there was no such stop, or a later command has
-    /// reversed it.
+    /// Returns the direction that this topic got from a stop of all topics with no stored command.
+    /// Returns `Open` if there was no such stop, or a later command has reversed it.
     fn direction_from_unrecorded_command(&self) -> Direction {
         let (site, position) = match self.in_use() {
             Direction::Source => (&self.facts.source, &self.positions.theirs),
@@ -544,9 +543,9 @@ impl<'s> Topic<'s> {
 
         let was_failover = match theirs.own() {
             Some(command) => command.cause == PromotionCause::Failover,
-            // Version 0.3.0 and mirrors without a pair store no command, so their stop counts as a
-            // failover unless it is known to be a switch. A deleted mirror leaves no state record
-            // that says why it stopped a topic, so its stop does not count.
+            // A mirror without a pair stores no command, so its stop counts as a failover unless it
+            // is known to be a switch. A deleted mirror leaves no state record that says why it
+            // stopped a topic, so its stop does not count.
             None => self.facts.source.record.is_some() && !self.facts.source.was_switched,
         };
         is_topic_that_was_left && was_failover
@@ -810,35 +809,19 @@ impl<'s> Topic<'s> {
     /// records require, such as accepting its latest command.
     fn update(&self, name: &Arc<str>) -> Option<Update> {
         let positions = &self.positions;
-        let Positions { ours, theirs, .. } = positions;
+        let ours = &positions.ours;
 
         let is_standby = ours.phase == MirrorPhase::Copying && self.recorded == Direction::Source;
-        let new = if is_standby && positions.has_unaccepted_command() {
-            let old = ours.commands.unwrap_or_default();
-            Commands {
-                topic_id: old.topic_id,
-                was_held: old.was_held,
-                ..positions.as_standby(ours.turn)
-            }
-        } else if theirs.phase == MirrorPhase::Copying
-            && theirs.commands.is_none()
-            && theirs.turn > 0
-        {
-            // The other site runs version 0.3.0, which does not store that it has accepted this
-            // site's command. It is still mirroring, so its next stop is later than this command.
-            // `later_turn` stores that order.
-            let own = ours.own().filter(|own| own.later_turn.is_none())?;
-            Commands {
-                own: Some(Promotion {
-                    later_turn: Some(theirs.turn),
-                    ..own
-                }),
-                ..ours.commands?
-            }
-        } else {
+        if !is_standby || !positions.has_unaccepted_command() {
             return None;
-        };
+        }
 
+        let old = ours.commands.unwrap_or_default();
+        let new = Commands {
+            topic_id: old.topic_id,
+            was_held: old.was_held,
+            ..positions.as_standby(ours.turn)
+        };
         Some(Update {
             scope: Scope::Topic(Arc::clone(name)),
             old: self.facts.destination.commands,

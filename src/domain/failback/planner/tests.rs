@@ -11,6 +11,7 @@ use super::*;
 use crate::failback::direction::topic_after_command;
 use crate::failback::snapshot::Site;
 use crate::failback::snapshot::StateTopic;
+use crate::state_topic::commands::Promotion;
 use crate::state_topic::commands::PromotionCause;
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::{Addition, Claim, TopicValue};

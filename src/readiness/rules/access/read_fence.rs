@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use truemirror_domain::reasons::Code;
-use truemirror_domain::release::Release;
 use truemirror_domain::topics::read_fence::{Exemptions, consumers, read_denial};
 use truemirror_domain::topics::write_fence::{ClusterAcls, Identity, NAME_PRINCIPALS};
 
@@ -67,18 +66,6 @@ pub(crate) fn read_fence_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey)
 }
 
 fn missing_denials(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Finding {
-    for site in [facts.source, facts.destination] {
-        let members = site.members.value().into_iter().flatten();
-        let mut versions = members.map(|member| &member.identity.version);
-        if let Some(older) = versions.find(|version| Release::READ_FENCE.is_newer_than(version)) {
-            let cause = format!(
-                "a process at {} runs the older version {older}",
-                site.name()
-            );
-            return finding(facts, topics, &cause, "upgrade both sites");
-        }
-    }
-
     let cause = "truemirror has not created the deny ACLs yet";
     let remedy = "make sure that truemirror runs at both sites. If this persists, restart the \
                   consumers, and find the cause with: truemirror check";

@@ -1,12 +1,10 @@
-//! The checks that apply only to `truemirror finish`. It is blocked, for example, while an older
-//! truemirror version is running or a topic is not writable on its active cluster. It is also
-//! blocked while a rescue topic has not been replayed.
+//! The checks that apply only to `truemirror finish`. It is blocked, for example, while a topic is
+//! not writable on its active cluster, or a rescue topic has not been replayed.
 
 use std::sync::Arc;
 
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::release::Release;
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::finished::Finished;
@@ -49,7 +47,7 @@ pub(super) fn finish_findings(facts: &MirrorFacts<'_>, finished: &Finished) -> V
 
     let mut findings = Vec::new();
     for side in Side::BOTH {
-        findings.extend(older_version(facts, side));
+        findings.extend(unread_processes(facts, side));
         findings.extend(unread_acls(facts, side, &due));
         findings.extend(unwritable_topics(facts, side, &due));
         findings.extend(waiting_rescue_topics(facts, side, &due));
@@ -62,39 +60,16 @@ pub(super) fn finish_findings(facts: &MirrorFacts<'_>, finished: &Finished) -> V
     findings
 }
 
-fn older_version(facts: &MirrorFacts<'_>, side: Side) -> Option<Finding> {
+/// Returns a blocker if the processes of a site are unknown, because one of them may be too old.
+fn unread_processes(facts: &MirrorFacts<'_>, side: Side) -> Option<Finding> {
     let site = facts.cluster(side);
     let has_processes = side == Side::Destination || facts.link() == Some(Link::Mutual);
     let is_reported_unreachable =
         site.listing.is_unknown() && (facts.pairing.is_some() || facts.leads());
-    if !has_processes || is_reported_unreachable {
-        return None;
-    }
 
-    let Some(members) = site.members.value() else {
-        let text = format!("the truemirror version at {} is unknown", site.name());
-        return Some(Finding::new(
-            Severity::Blocker,
-            Code::NotChecked,
-            text,
-            REPEAT,
-        ));
-    };
-    let mut identities = members.iter().map(|member| &member.identity);
-    let older = identities.find(|identity| Release::FINISH.is_newer_than(&identity.version))?;
-
-    let text = format!(
-        "process {} at {} runs the older version {}",
-        older.sidecar_id,
-        site.name(),
-        older.version
-    );
-    Some(Finding::new(
-        Severity::Blocker,
-        Code::OlderVersion,
-        text,
-        "upgrade all processes first",
-    ))
+    let text = format!("the truemirror version at {} is unknown", site.name());
+    (has_processes && !is_reported_unreachable && site.members.value().is_none())
+        .then(|| Finding::new(Severity::Blocker, Code::NotChecked, text, REPEAT))
 }
 
 /// Returns a blocker if the ACLs of an unreachable cluster could not be checked for the write

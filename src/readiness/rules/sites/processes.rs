@@ -1,6 +1,6 @@
-//! The readiness rules for the truemirror processes of a mirror: none is running, or one cannot
-//! reach a broker or another process. The facts come from the processes' consumer group, in which
-//! each member publishes its mirrors and what it cannot reach.
+//! The readiness rules for the truemirror processes of a mirror: none is running, one is too old,
+//! or one cannot reach a broker or another process. The facts come from the processes' consumer
+//! group, in which each member publishes its version, its mirrors and what it cannot reach.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use truemirror_domain::assign::offers::{Duty, Offer, Offers, Target};
 use truemirror_domain::assign::paths::{blocked_listeners, unreached_owner};
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::release::{OlderVersion, check_version};
 use truemirror_domain::side::BySide;
 use truemirror_kafka::membership::Identity;
 use truemirror_kafka::membership::described::DescribedMember;
@@ -117,6 +118,27 @@ pub(crate) fn process_findings(facts: &MirrorFacts<'_>, unchecked: &mut Unchecke
         unchecked.known(PROCESSES, facts.destination.members.require());
     }
     path_findings(facts)
+}
+
+/// Returns a blocker if a process of this site, or of the other site of a pair, is too old. A site
+/// that is down shows no members, so its version blocks nothing.
+pub(crate) fn older_process(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    // Without a pair, a group of the same name on the source belongs to another deployment.
+    let other_site = (facts.link() == Some(Link::Mutual)).then_some(facts.source);
+    let mut sites = [facts.destination].into_iter().chain(other_site);
+
+    let older = sites.find_map(|site| {
+        site.members.value()?.iter().find_map(|member| {
+            let process = format!("process {} at {}", member.identity.sidecar_id, site.name());
+            check_version(process, &member.identity.version).err()
+        })
+    })?;
+    Some(Finding::new(
+        Blocker,
+        Code::OlderVersion,
+        older.fact,
+        OlderVersion::REMEDY,
+    ))
 }
 
 /// True if it is known that no running process is configured with the mirror.

@@ -14,20 +14,23 @@ use super::scene::{Case, Scene, assert_cases, process, timed_out};
 use crate::facts::mirror::MirrorFacts;
 use crate::finish::FinishScope;
 use crate::rules::finish::{finish_report, topics_to_finish};
+use crate::rules::sites::processes::older_process;
 use crate::rules::topics::TopicSurvey;
-use crate::verdict::Finding;
+use crate::verdict::{Finding, Verdict};
 
 fn finish(facts: &MirrorFacts<'_>, _: &TopicSurvey) -> Vec<Finding> {
     let scope = FinishScope {
         names: BTreeSet::new(),
         patterns: NamePatterns::default(),
     };
-    let report = finish_report(
-        facts,
-        &scope,
-        topics_to_finish(facts, &scope, &[]),
-        Vec::new(),
-    );
+    let verdict = Verdict {
+        is_local: true,
+        findings: Vec::from_iter(older_process(facts)),
+        ..Verdict::default()
+    };
+
+    let finished = topics_to_finish(facts, &scope, &[]);
+    let report = finish_report(facts, &scope, finished, vec![verdict]);
     [report.blockers, report.warnings].concat()
 }
 

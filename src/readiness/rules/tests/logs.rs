@@ -217,6 +217,16 @@ fn conditions_that_would_prevent_a_switch_make_the_mirror_not_ready() {
             &["wait switch-runs"],
         ),
         (
+            "an older process",
+            |scene| scene.clusters.destination.members = Seen::Is(vec![process("a", "0.6.0")]),
+            &["obstacle older-version"],
+        ),
+        (
+            "an older process of another deployment on the source",
+            |scene| scene.clusters.source.members = Seen::Is(vec![process("a", "0.6.0")]),
+            &[],
+        ),
+        (
             "a process without a path",
             |scene| {
                 let mut offer = Offer::new("states", 1, ["m"].into_iter());
@@ -226,7 +236,7 @@ fn conditions_that_would_prevent_a_switch_make_the_mirror_not_ready() {
                 });
                 scene.clusters.destination.members = Seen::Is(vec![DescribedMember {
                     offer: Some(offer),
-                    ..process("a", "0.6.0")
+                    ..process("a", "0.7.0")
                 }]);
             },
             &["wait path-broken"],

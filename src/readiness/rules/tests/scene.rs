@@ -121,7 +121,7 @@ fn cluster(side: Side, name: &str) -> ClusterFacts {
         contact: listing.clone(),
         listing,
         last_listing: Arc::default(),
-        members: Seen::Is(vec![process("a", "0.6.0")]),
+        members: Seen::Is(vec![process("a", "0.7.0")]),
         access: Seen::Is(Access {
             acls: None,
             users: Some(BTreeMap::new()),

@@ -10,7 +10,7 @@ use tracing::{debug, info, warn};
 use truemirror_domain::access::acls::{AclRule, ResourceType};
 use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::names::abridged;
-use truemirror_domain::release::Release;
+use truemirror_domain::release::check_version;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::fence::{Duties, Duty, FenceChanges, FenceKind};
@@ -204,7 +204,7 @@ impl<'k> Keeper<'k> {
             .map_or(Ok(()), |error| Err(AclError::Round(error)))
     }
 
-    /// Versions without read fences would sync them to the active cluster.
+    /// An older process at the other site would sync the read fence to the active cluster.
     async fn require_current_versions(&self) -> Result<(), AclError> {
         if self.kind != FenceKind::Read {
             return Ok(());
@@ -220,12 +220,10 @@ impl<'k> Keeper<'k> {
                 )));
             }
 
-            let mut versions = members.iter().map(|member| &member.identity.version);
-            if let Some(older) = versions.find(|version| Release::READ_FENCE.is_newer_than(version))
-            {
-                return Err(AclError::failed(format!(
-                    "a process at {site} runs the older version {older}; upgrade it"
-                )));
+            for member in members {
+                let process = format!("process {} at {site}", member.identity.sidecar_id);
+                check_version(process, &member.identity.version)
+                    .map_err(|older| AclError::failed(older.to_string()))?;
             }
         }
         Ok(())

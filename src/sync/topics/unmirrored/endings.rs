@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tracing::info;
-use truemirror_domain::release::Release;
 use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::{
@@ -95,12 +94,7 @@ impl Endings {
     ) {
         self.forget_commands(context, destination, effects);
 
-        // A process of an older version would not remove the state records of an ended topic, so no
-        // topic ends during a rolling upgrade.
         let mut records = context.states.model().all_topics(&context.mirror);
-        if !context.states.all_run(Release::NOTES) {
-            records.clear();
-        }
         retain_ended(context, &mut records, source, destination);
         let gone_last_time =
             std::mem::replace(&mut self.records, records.keys().cloned().collect());
@@ -129,7 +123,7 @@ impl Endings {
         selection: &Selection,
         effects: &mut Effects,
     ) {
-        if !context.coordinates() || !context.states.all_run(Release::NOTES) {
+        if !context.coordinates() {
             return;
         }
 
