@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::{AclRule, ResourceType};
+use truemirror_domain::old_records;
 use truemirror_domain::side::BySide;
-use truemirror_domain::state_topic::beginning::{Beginning, OldEnds};
+use truemirror_domain::state_topic::beginning::Beginning;
 use truemirror_domain::state_topic::group_records::{
     GroupRecords, all_recorded_offsets, group_offsets_key, own_offsets,
 };
@@ -116,32 +117,13 @@ impl ReadModel {
     /// this value.
     pub fn beginning(&self, mirror: &Arc<str>, start: Start) -> Option<Beginning> {
         let Some(began) = self.note(&NoteKind::Began.of_mirror(mirror)) else {
-            return self.beginning_by_copies(mirror);
+            let record_of = |topic: &Arc<str>| self.topic(mirror, topic);
+            return old_records::beginning_by_copies(self.late_starts(mirror), record_of);
         };
 
         (began == Note::Began(start)).then(|| Beginning {
             topics: self.note_values::<kinds::OldEnds>(mirror),
         })
-    }
-
-    /// The fallback of `beginning` for a mirror that version 0.3.0 started, which did not record
-    /// those end offsets. The first offsets of its copies serve instead. So a topic that is created
-    /// during the upgrade counts as created after the mirror began.
-    fn beginning_by_copies(&self, mirror: &Arc<str>) -> Option<Beginning> {
-        let mut topics = BTreeMap::new();
-        for (name, start) in self.late_starts(mirror) {
-            // A deleted mirror of the same name may have left this late start, for an earlier
-            // destination topic. So compare the topic IDs.
-            let record = self.topic(mirror, &name);
-            if record.is_some_and(|record| start.copy == record.destination_topic_id.into()) {
-                let old_ends = OldEnds {
-                    original: start.original,
-                    ends: start.first_offsets,
-                };
-                topics.insert(name, old_ends);
-            }
-        }
-        (!topics.is_empty()).then_some(Beginning { topics })
     }
 
     /// The mirrors that replicate from `destination` into our source. Call this on the source's

@@ -20,6 +20,7 @@ pub mod job_steps;
 pub mod memory;
 pub mod migration;
 pub mod names;
+pub mod old_records;
 pub mod partition;
 pub mod reasons;
 pub mod records;

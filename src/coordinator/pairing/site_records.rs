@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::failback::snapshot::Site;
+use truemirror_domain::old_records;
 use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::short_id::ShortId;
@@ -63,17 +64,11 @@ impl<'m> SiteRecords<'m> {
 
     /// True if a planned switch, and not a failover, has stopped the topic.
     fn was_switched(&self, name: &Arc<str>) -> bool {
-        // Versions up to 0.4.0 record only the mirror's last switch, and nothing per topic. That
-        // state record stays when the direction changes again later. So it proves a switch only in
-        // the topic's first period of mirroring (`turn`), and only if no failover has been recorded
-        // for the topic.
         let is_in_last_switch = || {
-            self.switch.as_ref().is_some_and(|switch| switch.has(name))
-                && self.topics.get(name).is_none_or(|record| record.turn <= 1)
-                && self
-                    .model
-                    .note(&NoteKind::Stop.of(self.mirror, name))
-                    .is_none()
+            self.switch.as_ref().is_some_and(|switch| {
+                let failover = self.model.note(&NoteKind::Stop.of(self.mirror, name));
+                old_records::was_switched(name, self.topics.get(name), switch, failover.is_some())
+            })
         };
         self.model.is_switched(self.mirror, name) || is_in_last_switch()
     }

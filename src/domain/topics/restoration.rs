@@ -7,11 +7,9 @@ use std::sync::Arc;
 
 use super::cleaning::POLICY;
 use super::desired::{ConfigChange, MAX_MESSAGE_BYTES, Values, held_configs, items};
+use crate::old_records;
 use crate::state_topic::config_mismatch::ConfigMismatch;
 use crate::state_topic::retention::{RETENTION_LIMITS, RETENTION_MS, Retention};
-
-/// Versions up to 0.5.0 assumed seven days if the brokers did not report their default retention.
-const ASSUMED_RETENTION_MS: i64 = 604_800_000;
 
 /// For each config key, why the destination does not get the intended value.
 pub type Rejections = BTreeMap<Arc<str>, Arc<str>>;
@@ -60,7 +58,7 @@ impl Restoration {
         };
         plan.source = recorded
             .source_retention
-            .unwrap_or_else(|| plan.retention_by_older_record());
+            .unwrap_or_else(|| plan.inferred_retention());
 
         let shorter = Retention::of(&plan.outcome(&Rejections::new())).shorter_than(&plan.source);
         for key in Retention::keys().filter(|key| !is_excluded(key)) {
@@ -84,21 +82,17 @@ impl Restoration {
         plan
     }
 
-    /// Infers the source's retention from a state record of truemirror 0.5.0 or older, which lacks
-    /// it. There, resetting `retention.ms` to the default meant that the source's value was equal
-    /// either to the destination's default or to the assumed seven days. The longer of the two is
-    /// taken, because it loses no record.
-    fn retention_by_older_record(&self) -> Retention {
+    /// The source's retention, for a state record that lacks it.
+    fn inferred_retention(&self) -> Retention {
         let mut values = self.outcome(&Rejections::new());
 
         let may_be_assumed = self.changes.get(RETENTION_MS) == Some(&None)
             && !self.destination.has_retention_synonym
             && !self.excluded.contains(RETENTION_MS);
-        let default = values
-            .get(RETENTION_MS)
-            .and_then(|ms| ms.parse::<i64>().ok());
-        if may_be_assumed && default.is_none_or(|ms| (0..ASSUMED_RETENTION_MS).contains(&ms)) {
-            values.insert(RETENTION_MS.into(), ASSUMED_RETENTION_MS.to_string().into());
+        if may_be_assumed {
+            let default_ms = values.get(RETENTION_MS).and_then(|ms| ms.parse().ok());
+            let source_ms = old_records::source_retention_ms(default_ms);
+            values.insert(RETENTION_MS.into(), source_ms.to_string().into());
         }
         Retention::of(&values)
     }

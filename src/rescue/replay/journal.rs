@@ -11,6 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use truemirror_domain::append::is_of_truemirror;
+use truemirror_domain::old_records::is_later_rescue_topic;
 use truemirror_domain::topics::replication::{BROKER_DEFAULT, Replication};
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
 use truemirror_domain::types::{ProducerId, TopicId};
@@ -171,7 +172,7 @@ impl Transaction<'_> {
 
     pub(super) fn is_older_than(&self, rescue: &ClusterTopic) -> bool {
         match self.sent.rescue_topics.as_slice() {
-            [] => *self.sent.newest_rescue_topic < *rescue.topic,
+            [] => is_later_rescue_topic(&rescue.topic, &self.sent.newest_rescue_topic),
             known => known.iter().all(|name| **name != *rescue.topic),
         }
     }
