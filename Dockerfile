@@ -25,7 +25,7 @@ RUN deploy/licenses > LICENSES-third-party.txt
 FROM docker.io/library/debian:12.12-slim
 COPY LICENSE /usr/share/doc/truemirror/LICENSE
 # The manual, at the same path as in the Debian package.
-COPY README.md SECURITY.md /usr/share/truemirror/
+COPY README.md CHANGELOG.md SECURITY.md /usr/share/truemirror/
 COPY docs /usr/share/truemirror/docs
 COPY --from=build /build/target/dist/truemirror /usr/local/bin/truemirror
 COPY --from=build /build/LICENSES-third-party.txt /usr/share/doc/truemirror/LICENSES-third-party.txt

@@ -45,7 +45,15 @@ fn files(dir: &str, suffixes: &[&str]) -> Vec<String> {
 fn pages() -> BTreeMap<String, String> {
     let mut names = files("docs", &[".md"]);
     assert!(names.len() > 10, "{names:?}");
-    names.extend(["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(str::to_owned));
+    names.extend(
+        [
+            "README.md",
+            "CHANGELOG.md",
+            "ARCHITECTURE.md",
+            "CONTRIBUTING.md",
+        ]
+        .map(str::to_owned),
+    );
     let pages = names.into_iter().map(|name| (name.clone(), read(&name)));
     pages.collect()
 }

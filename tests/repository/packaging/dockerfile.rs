@@ -187,7 +187,10 @@ fn the_image_has_the_manual_and_the_build_receives_the_commit() {
     };
     let copied = image.copied();
     for wanted in [
-        (vec!["README.md", "SECURITY.md"], "/usr/share/truemirror/"),
+        (
+            vec!["README.md", "CHANGELOG.md", "SECURITY.md"],
+            "/usr/share/truemirror/",
+        ),
         (vec!["docs"], "/usr/share/truemirror/docs"),
     ] {
         assert!(copied.contains(&wanted), "{copied:?}");

@@ -151,7 +151,11 @@ fn named_pages(tree: &Path) -> BTreeSet<String> {
 /// Each page must equal that of the checkout, whose anchors and links `docs.rs` checks.
 fn assert_pages_open(directory: &Path, pages: &BTreeSet<String>) {
     let checkout = Path::new(env!("CARGO_MANIFEST_DIR"));
-    for page in pages.iter().map(String::as_str).chain(["README.md"]) {
+    for page in pages
+        .iter()
+        .map(String::as_str)
+        .chain(["README.md", "CHANGELOG.md"])
+    {
         let packaged = directory.join(page).canonicalize().expect(page);
         let original = checkout.join(page).canonicalize().unwrap();
         assert_ne!(packaged, original);
