@@ -12,10 +12,9 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::failover_record::StopFields;
 use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
-    DescribeStopsRequest, DescribeStopsResponse, DescribedStop, StopMirrorTopicsRequest,
+    DescribeStopsRequest, DescribeStopsResponse, DescribedStop, StopKind, StopMirrorTopicsRequest,
     StopMirrorTopicsResponse,
 };
-use truemirror_wire::switch_record::SwitchOptionsFields;
 
 use super::call_error::{CallError, topic_response};
 use super::changes::parse_patterns;
@@ -27,8 +26,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl MirrorService {
     /// Handles StopMirrorTopics, which the mirror's coordinator decides. A switch requested this
-    /// way skips the readiness check. Only older versions of the command send one, and other
-    /// truemirror processes that forward a switch.
+    /// way skips the readiness check. Only another process sends one, after it has
+    /// checked the switch itself.
     pub(super) async fn fail_over_or_switch(
         &self,
         mut request: StopMirrorTopicsRequest,
@@ -41,8 +40,7 @@ impl MirrorService {
             return response;
         }
 
-        let is_switch = request.switch != SwitchOptionsFields::default();
-        if !is_switch {
+        if request.kind() == StopKind::Failover {
             return topic_response(self.fail_over(request).await);
         }
 

@@ -13,8 +13,7 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorTopic, MirrorTopicName, MirrorTopicResult,
     PauseMirrorTopicsRequest, RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest,
-    SOURCE_HAS_RESPONDED, StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
-    TopicRemark,
+    StartMirrorTopic, StartMirrorTopicsRequest, StopMirrorTopicsRequest, TopicRemark, Validation,
 };
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
@@ -27,9 +26,6 @@ use super::output::console::{Output, eprint};
 use super::output::show::{state_of, unresponsive_line};
 use super::routing::target::Target;
 use super::topics::{Resolved, resolve};
-
-/// The validation offset of a request that applies to the current state.
-const CURRENT_STATE: i64 = -1;
 
 /// A change of mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -189,7 +185,8 @@ impl<'a> TopicCommand<'a> {
 
     /// Sends the command, as a dry run if the command line says so.
     pub(super) async fn send(&self, names: &[Arc<str>]) -> Result<ChangeResponse, OperateError> {
-        self.send_request(names, self.dry_run, CURRENT_STATE).await
+        self.send_request(names, self.dry_run, Validation::of_command(false))
+            .await
     }
 
     /// Like `send`, and tells the server that the source has responded to this command. A stop then
@@ -198,7 +195,7 @@ impl<'a> TopicCommand<'a> {
         &self,
         names: &[Arc<str>],
     ) -> Result<ChangeResponse, OperateError> {
-        self.send_request(names, self.dry_run, SOURCE_HAS_RESPONDED)
+        self.send_request(names, self.dry_run, Validation::of_command(true))
             .await
     }
 
@@ -208,7 +205,8 @@ impl<'a> TopicCommand<'a> {
         names: &[Arc<str>],
     ) -> Result<ChangeResponse, OperateError> {
         let dry_run = true;
-        self.send_request(names, dry_run, CURRENT_STATE).await
+        self.send_request(names, dry_run, Validation::of_command(false))
+            .await
     }
 
     /// Sends the request for the topics `names`. The requests of `start` and `failover` also carry
@@ -217,10 +215,11 @@ impl<'a> TopicCommand<'a> {
         &self,
         names: &[Arc<str>],
         dry_run: bool,
-        state_validation_offset: i64,
+        validation: Validation,
     ) -> Result<ChangeResponse, OperateError> {
         let server = Server::connect(self.server).await?;
         let mirror_name = Arc::from(self.mirror);
+        let state_validation_offset = validation.offset();
         let patterns: Vec<_> = self.selection.patterns.texts().map(Arc::from).collect();
         let topic = |topic_name| MirrorTopicName { topic_name };
         let topics: Vec<_> = names.iter().cloned().map(topic).collect();

@@ -15,21 +15,74 @@ use crate::switch_record::{SwitchOptionsFields, SwitchResult};
 /// The pattern that `--all` sends.
 pub const ALL_TOPICS: &str = ".*";
 
-/// Ours: the `state_validation_offset` of a stop whose command has found the source reachable. The
-/// released request has no field for this. An older process treats it like -1.
-pub const SOURCE_HAS_RESPONDED: i64 = -2;
+/// The meaning of a request's `state_validation_offset`. KIP-1279 defines the offsets and -1. The
+/// other three values are ours.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Validation {
+    /// The sender has checked the request against the state topic up to this offset.
+    CheckedAt(i64),
+    /// An operator's request, which applies to the current state.
+    Current {
+        /// Another process has forwarded it, so it must not be forwarded again.
+        is_forwarded: bool,
+        /// The command has found the source reachable.
+        has_reached_source: bool,
+    },
+}
+
+impl Validation {
+    const CURRENT: i64 = -1;
+    const SOURCE_REACHED: i64 = -2;
+    const FORWARDED: i64 = i64::MAX;
+    const FORWARDED_SOURCE_REACHED: i64 = i64::MAX - 1;
+
+    /// For a request that a command sends.
+    pub const fn of_command(has_reached_source: bool) -> Self {
+        Self::Current {
+            is_forwarded: false,
+            has_reached_source,
+        }
+    }
+
+    pub const fn from_offset(offset: i64) -> Self {
+        match offset {
+            0..Self::FORWARDED_SOURCE_REACHED => Self::CheckedAt(offset),
+            _ => Self::Current {
+                is_forwarded: offset > 0,
+                has_reached_source: matches!(
+                    offset,
+                    Self::SOURCE_REACHED | Self::FORWARDED_SOURCE_REACHED
+                ),
+            },
+        }
+    }
+
+    pub const fn offset(self) -> i64 {
+        match self {
+            Self::CheckedAt(offset) => offset,
+            Self::Current {
+                is_forwarded,
+                has_reached_source,
+            } => match (is_forwarded, has_reached_source) {
+                (false, false) => Self::CURRENT,
+                (false, true) => Self::SOURCE_REACHED,
+                (true, false) => Self::FORWARDED,
+                (true, true) => Self::FORWARDED_SOURCE_REACHED,
+            },
+        }
+    }
+}
 
 /// True if a command with these patterns also applies to topics that are created later.
 pub fn is_for_all(patterns: &[Arc<str>]) -> bool {
     patterns.iter().any(|pattern| &**pattern == ALL_TOPICS)
 }
 
-/// Extra information about an accepted change of a topic. The response format is already released
-/// and has no field for it, so it is sent as a fixed sentence in the error message field.
+/// Extra information about an accepted change of a topic. The response of KIP-1279 has no field for
+/// it, so it is sent as a fixed sentence in the error message field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicRemark {
-    /// Confirms that stopping the topic will also raise its leader epochs, as requested. An older
-    /// process ignores that field of the request, and sends no remark.
+    /// Confirms that stopping the topic will also raise its leader epochs, as requested.
     RaisesEpochs,
     /// `recover` retries nothing, and only dismisses the warning that producers wrote to the source
     /// after mirroring had stopped.
@@ -56,6 +109,24 @@ impl TopicRemark {
             Self::AcknowledgesWrites => "the recovery acknowledges the writes after the stop",
             Self::AcknowledgesFinding => "acknowledges the task",
             Self::ConsumersMayWait => "consumers may be waiting for the deleted topic",
+        }
+    }
+}
+
+/// What a StopMirrorTopics request asks for. A command starts a switch with BeginSwitch, and the
+/// process that has checked its readiness forwards it to the coordinator as StopMirrorTopics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopKind {
+    Failover,
+    Switch,
+}
+
+impl StopMirrorTopicsRequest {
+    pub fn kind(&self) -> StopKind {
+        if self.switch == SwitchOptionsFields::default() {
+            StopKind::Failover
+        } else {
+            StopKind::Switch
         }
     }
 }
@@ -191,8 +262,7 @@ topic_call! {
         /// Regular expressions for the whole names of further topics to stop.
         0 => patterns: Vec<Arc<str>> [0..],
         /// Ours: requests a planned switch, which loses no records, instead of an immediate stop.
-        /// The other fields then select no topic, so that an older process, which ignores this
-        /// field, stops nothing.
+        /// The other fields then select no topic. See [`StopKind`].
         1020 => switch: SwitchOptionsFields [0..],
         /// Ours: raise the destination's leader epochs above those of the source. The result of
         /// each topic confirms this with a message and no error.
@@ -266,5 +336,29 @@ wire_struct! {
         error_code: ErrorCode [0..],
         /// The top-level error message, or null if there was no error.
         error_message: Option<Arc<str>> [0..],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_validation_keeps_its_offset() {
+        let current = |is_forwarded, has_reached_source| Validation::Current {
+            is_forwarded,
+            has_reached_source,
+        };
+        for (offset, validation) in [
+            (0, Validation::CheckedAt(0)),
+            (i64::MAX - 2, Validation::CheckedAt(i64::MAX - 2)),
+            (-1, current(false, false)),
+            (-2, current(false, true)),
+            (i64::MAX, current(true, false)),
+            (i64::MAX - 1, current(true, true)),
+        ] {
+            assert_eq!(Validation::from_offset(offset), validation);
+            assert_eq!(validation.offset(), offset);
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::changes::{
     DeleteClusterMirrorRequest, MirrorTopicResult, PauseMirrorTopicsRequest,
-    RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest, StartMirrorTopicsRequest,
+    RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest, StartMirrorTopicsRequest, StopKind,
     StopMirrorTopicsRequest,
 };
 use super::commands::ReportCommandRequest;
@@ -22,7 +22,7 @@ use super::readiness::DescribeReadinessRequest;
 use super::states::{ReadMirrorStatesRequest, WriteMirrorStatesRequest};
 use super::views::{DescribeClusterMirrorsRequest, ListClusterMirrorsRequest};
 use crate::schema::Request;
-use crate::switch_record::{SwitchOptionsFields, SwitchResult};
+use crate::switch_record::SwitchResult;
 
 /// The action that an operator requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,13 +163,11 @@ impl MirrorRequest for BeginSwitchRequest {
     }
 }
 
-/// Older versions of the command, and other processes, also use this request for a switch.
 impl MirrorRequest for StopMirrorTopicsRequest {
     fn change(&self) -> Option<RequestedChange> {
-        let act = if self.switch == SwitchOptionsFields::default() {
-            OperatorAction::Failover
-        } else {
-            OperatorAction::Switch
+        let act = match self.kind() {
+            StopKind::Failover => OperatorAction::Failover,
+            StopKind::Switch => OperatorAction::Switch,
         };
         Some(RequestedChange {
             act,
