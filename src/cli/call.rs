@@ -61,13 +61,7 @@ async fn run(command: Command, reporter: &mut Reporter) -> Result<u8, OperateErr
         }
         Command::Start(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Named).await?;
-            operate::start(
-                &reporter.attach(target),
-                &args.change,
-                &args.exclude,
-                args.removal,
-            )
-            .await?
+            operate::start(&reporter.attach(target), &args.change, args.removal).await?
         }
         Command::Pause(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Active).await?;

@@ -432,17 +432,6 @@ mod tests {
     }
 
     #[test]
-    fn start_help_hides_the_exclude_flag_that_the_server_rejects() {
-        let mut program = CommandLine::command();
-        let start = program.find_subcommand_mut("start").unwrap();
-        let help = start.render_long_help().to_string();
-        assert!(!help.contains("--exclude"), "{help}");
-        assert!(help.contains("mirror.topics.exclude"), "{help}");
-        let line = "truemirror start -m m --all --exclude x";
-        assert!(CommandLine::try_parse_from(line.split(' ')).is_ok());
-    }
-
-    #[test]
     fn failover_has_its_own_help_and_all_its_aliases_have_the_long_default_wait() {
         let help = CommandLine::read(["truemirror", "failover", "--help"]).unwrap_err();
         assert!(

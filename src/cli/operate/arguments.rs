@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
-use truemirror_config::NamePatterns;
 use truemirror_terminal::arguments::DEFAULT_CONFIG;
 use truemirror_terminal::selection::topic_list;
 
@@ -94,25 +93,8 @@ pub struct StartArgs {
     pub mirror: MirrorArgs,
     #[command(flatten)]
     pub change: ChangeFlags,
-    /// Not supported: exclude topics with mirror.topics.exclude in the configuration
-    #[arg(
-        long,
-        hide = true,
-        value_name = "LIST",
-        value_delimiter = ',',
-        value_parser = topic_pattern
-    )]
-    pub exclude: Vec<String>,
     #[command(flatten)]
     pub removal: RemovalFlags,
-}
-
-/// Checks one pattern of `--exclude`.
-pub fn topic_pattern(text: &str) -> Result<String, String> {
-    NamePatterns::default()
-        .push(text)
-        .map_err(|error| error.to_string())?;
-    Ok(text.to_owned())
 }
 
 /// Arguments of `pause`.

@@ -117,8 +117,6 @@ pub(super) struct TopicCommand<'a> {
     pub(super) dry_run: bool,
     pub(super) change: Change,
     pub(super) selection: Selection,
-    /// The patterns of `--exclude`. Only `start` has them.
-    pub(super) exclude: &'a [String],
     /// Only `failover` can raise leader epochs.
     pub(super) raise_epochs: bool,
     pub(super) output: Output,
@@ -133,7 +131,6 @@ impl<'a> TopicCommand<'a> {
             dry_run: flags.dry_run,
             change,
             selection: flags.topics.selection(),
-            exclude: &[],
             raise_epochs: false,
             output: Output::Text,
         }
@@ -247,7 +244,7 @@ impl<'a> TopicCommand<'a> {
                     topics: names.iter().cloned().map(topic).collect(),
                     state_validation_offset,
                     include_patterns: patterns,
-                    exclude_patterns: self.exclude.iter().map(|text| Arc::from(&**text)).collect()
+                    exclude_patterns: Vec::new()
                 })
             }
             Change::Pause => call!(PauseMirrorTopicsRequest {

@@ -29,7 +29,6 @@ pub use self::arguments::{
     ChangeFlags, DeleteArgs, DescribeArgs, DescribeFlags, DirectionArgs, FailoverArgs,
     FailoverFlags, FinishArgs, FinishFlags, LimitArgs, ListArgs, MirrorArgs, PauseArgs,
     RemovalFlags, ResumeArgs, RouteArgs, StartArgs, StatusArgs, SwitchArgs, SwitchFlags,
-    topic_pattern,
 };
 use self::change::{Change, TopicCommand};
 pub use self::connection::invocation::Invocation;
@@ -80,13 +79,9 @@ pub async fn list(listener: &ServerArgs, as_json: bool) -> Result<bool, OperateE
 pub async fn start(
     target: &Target,
     flags: &ChangeFlags,
-    exclude: &[String],
     removal: RemovalFlags,
 ) -> Result<bool, OperateError> {
-    let command = TopicCommand {
-        exclude,
-        ..TopicCommand::new(Change::Start, target, flags)
-    };
+    let command = TopicCommand::new(Change::Start, target, flags);
     command.run_confirmed(removal).await
 }
 

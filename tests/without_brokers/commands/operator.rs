@@ -807,11 +807,7 @@ async fn the_stop_command_fails_if_the_server_does_not_confirm_that_it_raises_le
 async fn start_sends_topic_names_and_patterns_to_the_server() {
     let mut listeners = Listeners::default();
     let (server, service) = listeners.start().await;
-    let outcome = run(
-        server,
-        "start --mirror east --topics orders,pay.* --exclude pay-x.*",
-    )
-    .await;
+    let outcome = run(server, "start --mirror east --topics orders,pay.*").await;
     assert_eq!(
         (outcome.code, outcome.stdout.as_str()),
         (0, "orders: starting\nmirror east: 1 topic starting\n")
@@ -822,7 +818,6 @@ async fn start_sends_topic_names_and_patterns_to_the_server() {
         "topic_name: \"orders\"",
         "state_validation_offset: -1",
         "include_patterns: [\"pay.*\"]",
-        "exclude_patterns: [\"pay-x.*\"]",
     ] {
         assert!(asked[0].contains(part), "{part} in {asked:?}");
     }
