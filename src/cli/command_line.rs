@@ -211,7 +211,7 @@ pub enum Command {
     /// Each topic stays on its active cluster, and the other cluster keeps its write fence. Both
     /// sites of a pair record the command, so even a restarted process leaves the topics alone. The
     /// command is rejected while a topic is not writable anywhere, while rescued records have not
-    /// been replayed, or while a process runs an older version.
+    /// been replayed, or while a process is too old.
     ///
     /// It deletes nothing itself, but prints the commands that remove truemirror's topics, groups
     /// and ACLs. You can run it again to see them.

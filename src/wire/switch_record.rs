@@ -50,8 +50,7 @@ wire_struct! {
 wire_struct! {
     /// The response to the request for a switch.
     pub struct SwitchResult {
-        /// The id of the switch, with which the caller can follow its progress; 0: none; -1: the
-        /// process is too old to support switches.
+        /// The id of the switch, with which the caller can follow its progress; 0 or -1: none.
         id: i32 [0..] = -1,
         /// The switch was running before this request.
         was_running: bool [0..],

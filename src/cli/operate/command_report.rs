@@ -75,9 +75,9 @@ impl CommandReport<'_> {
         };
         let sending = Box::pin(async {
             let server = Server::connect(listener).await?;
-            server.call_if_supported(self.name, &request).await
+            server.call_checked(self.name, &request).await
         });
-        matches!(timeout(REPORT_TIMEOUT, sending).await, Ok(Ok(Some(_))))
+        matches!(timeout(REPORT_TIMEOUT, sending).await, Ok(Ok(_)))
     }
 
     fn result_in_words(&self) -> String {

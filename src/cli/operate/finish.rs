@@ -160,6 +160,6 @@ async fn send(
     request: &FinishMirrorRequest,
 ) -> Result<FinishReport, OperateError> {
     let server = Server::connect(&target.server).await?;
-    let response = server.call_or_require_upgrade("finish", request).await?;
+    let response = server.call_checked("finish", request).await?;
     decode_report("finish", &target.server, &response.report)
 }

@@ -136,17 +136,13 @@ impl Previewer {
     }
 
     /// The log end offsets that permits for these topics would cover. Empty if they need no
-    /// permits, or if the process runs a version without them.
+    /// permits.
     async fn log_ends(&self, topics: &[Arc<str>]) -> Result<PermitRepairsResponse, OperateError> {
         let request = PermitRepairsRequest {
             described_topics: topics.to_vec(),
             ..self.permit_request()
         };
-        let response = self
-            .server
-            .call_if_supported(&self.subject(), &request)
-            .await?;
-        Ok(response.unwrap_or_default())
+        self.server.call_checked(&self.subject(), &request).await
     }
 
     /// Permits the repairs of the topics whose records the preview has `shown`.
@@ -168,7 +164,7 @@ impl Previewer {
         };
         // The listener may have closed the idle connection while the operator was reading.
         let server = Server::connect(&self.listener).await?;
-        server.call_if_supported(&self.subject(), &request).await?;
+        server.call_checked(&self.subject(), &request).await?;
         Ok(())
     }
 

@@ -53,7 +53,7 @@ wire_struct! {
         /// The preparation is still running, or is no longer valid. No switch has begun.
         0 => is_unprepared: bool [0..],
         /// For a preparation: the switch sets a write fence, even if the request did not ask for
-        /// one. False from version 0.6.0 and earlier.
+        /// one.
         1 => has_fence: bool [0..],
     }
 }
@@ -92,7 +92,7 @@ wire_struct! {
         mirror_name: Arc<str> [0..],
     }
     tagged {
-        /// Leave out the results. An older process ignores this.
+        /// Leave out the results.
         0 => only_progress: bool [0..],
     }
 }

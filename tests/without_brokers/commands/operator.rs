@@ -22,9 +22,12 @@ use truemirror_domain::types::BrokerId;
 use truemirror_host::Listener;
 use truemirror_metrics::Metrics;
 use truemirror_server::{ListenerOptions, ListenerSecurity, Service, serve};
+use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{DescribeReadinessRequest, DescribeReadinessResponse, *};
 use truemirror_wire::switch_record::SwitchResult;
+
+use crate::support::fake_broker::FakeBroker;
 
 /// This limit only ends a hang.
 const HANG: Duration = Duration::from_secs(300);
@@ -34,8 +37,7 @@ const HANG: Duration = Duration::from_secs(300);
 pub(super) struct Script {
     list: ListClusterMirrorsResponse,
     pub(super) describe: DescribeClusterMirrorsResponse,
-    /// The verdicts for the next switches. When there are none, the listener responds with
-    /// UNSUPPORTED_VERSION.
+    /// The verdicts for the next switches. When there are none, the report has no mirror.
     verdicts: Vec<Value>,
     /// The report at every depth, in place of `verdicts`.
     pub(super) report: Option<Value>,
@@ -109,7 +111,7 @@ impl Scripted {
 }
 
 macro_rules! changes {
-    ($($method:ident: $request:ident => $response:ident $(with $field:ident, $select:ident)?;)+) => {$(
+    ($($method:ident: $request:ident => $response:ident $(with $select:ident)?;)+) => {$(
         async fn $method(&self, request: $request) -> $response {
             let names = request.topics.iter().map(|topic| Arc::clone(&topic.topic_name)).collect();
             $(let names = self.$select(&request, names);)?
@@ -126,7 +128,6 @@ macro_rules! changes {
                         .find(|code| !code.is_none())
                         .unwrap_or_default(),
                     topics,
-                    $($field: self.0.lock().unwrap().$field.clone(),)?
                     ..$response::default()
                 },
                 Err(code) => $response::refused(code, None),
@@ -138,7 +139,7 @@ macro_rules! changes {
 impl Service for Scripted {
     changes! {
         start_mirror_topics: StartMirrorTopicsRequest => StartMirrorTopicsResponse;
-        stop_mirror_topics: StopMirrorTopicsRequest => StopMirrorTopicsResponse with switch, with_matching_topics;
+        stop_mirror_topics: StopMirrorTopicsRequest => StopMirrorTopicsResponse with with_matching_topics;
         pause_mirror_topics: PauseMirrorTopicsRequest => PauseMirrorTopicsResponse;
         resume_mirror_topics: ResumeMirrorTopicsRequest => ResumeMirrorTopicsResponse;
         recover_mirror_topics: RecoverMirrorTopicsRequest => RecoverMirrorTopicsResponse;
@@ -184,7 +185,10 @@ impl Service for Scripted {
 
         let verdicts = &mut script.verdicts;
         if request.depth < WITH_LAG || verdicts.is_empty() {
-            return DescribeReadinessResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None);
+            return DescribeReadinessResponse {
+                report: json!({}).to_string().into(),
+                ..DescribeReadinessResponse::default()
+            };
         }
         DescribeReadinessResponse {
             report: json!({ "mirrors": [verdicts.remove(0)] })
@@ -192,6 +196,23 @@ impl Service for Scripted {
                 .into(),
             ..DescribeReadinessResponse::default()
         }
+    }
+
+    async fn begin_switch(&self, request: BeginSwitchRequest) -> BeginSwitchResponse {
+        let mut script = self.0.lock().unwrap();
+        script.asked.push(format!("{request:?}"));
+        BeginSwitchResponse {
+            switch: script.switch.clone(),
+            ..BeginSwitchResponse::default()
+        }
+    }
+
+    async fn describe_copies(&self, _: DescribeCopiesRequest) -> DescribeCopiesResponse {
+        DescribeCopiesResponse::default()
+    }
+
+    async fn describe_stops(&self, _: DescribeStopsRequest) -> DescribeStopsResponse {
+        DescribeStopsResponse::default()
     }
 
     async fn describe_signs(&self, _: DescribeSignsRequest) -> DescribeSignsResponse {
@@ -1082,6 +1103,56 @@ async fn an_unreachable_server_is_reported_with_troubleshooting_hints() {
         "{outcome:?}"
     );
     assert!(outcome.stderr.contains("limits.connections"), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn a_command_rejects_a_process_before_the_previous_release_and_sends_it_no_request() {
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let received = Arc::clone(&requests);
+    let older = FakeBroker::start(Box::new(move |asked| {
+        if !asked.is::<ApiVersionsRequest>() {
+            received.lock().unwrap().push(asked.header.api_key);
+            return None;
+        }
+
+        let api_keys = vec![
+            ApiVersion::of::<ApiVersionsRequest>(),
+            ApiVersion::of::<ListClusterMirrorsRequest>(),
+            ApiVersion::of::<DescribeClusterMirrorsRequest>(),
+            ApiVersion::of::<DescribeReadinessRequest>(),
+            ApiVersion::of::<StopMirrorTopicsRequest>(),
+            ApiVersion::of::<BeginSwitchRequest>(),
+        ];
+        Some(asked.answer::<ApiVersionsRequest>(&ApiVersionsResponse {
+            api_keys,
+            ..ApiVersionsResponse::default()
+        }))
+    }))
+    .await;
+
+    for arguments in [
+        "status",
+        "list",
+        "describe",
+        "describe --groups",
+        "pause --mirror east --all",
+        "switch --to west --yes",
+        "failover --mirror east --topics orders --yes",
+        "finish --mirror east --all --yes",
+    ] {
+        let outcome = run(older.address, arguments).await;
+        assert_eq!(outcome.code, 1, "{arguments}: {outcome:?}");
+        for part in [
+            &format!(
+                "the process at {} runs truemirror 0.6.0 or earlier",
+                older.address
+            ),
+            "stop all older processes",
+        ] {
+            assert!(outcome.stderr.contains(part), "{arguments}: {outcome:?}");
+        }
+    }
+    assert_eq!(*requests.lock().unwrap(), [0_i16; 0]);
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ const FAILOVER_VERDICT_TIMEOUT: Duration = VERDICT_WAIT.saturating_mul(2);
 /// The pause before asking again while a process is still loading the state topic.
 const LOADING_PAUSE: Duration = Duration::from_millis(250);
 
-/// Requests the verdicts of a process. There are none if the process runs an older version.
+/// Requests the verdicts of a process.
 pub(crate) async fn request_report(
     args: &ServerArgs,
     request: &DescribeReadinessRequest,
@@ -35,10 +35,7 @@ pub(crate) async fn request_report(
         ..args.clone()
     };
     let server = Server::connect(&listener).await?;
-    let Some(response) = server.call_if_supported("readiness", request).await? else {
-        return Ok(Report::default());
-    };
-
+    let response = server.call_checked("readiness", request).await?;
     decode_report("readiness", args, &response.report)
 }
 
@@ -112,6 +109,7 @@ pub(crate) async fn request_failover_verdict(
         Err(
             error @ (OperateError::Unreachable { .. }
             | OperateError::NoCredentials(_)
+            | OperateError::OlderVersion(_)
             | OperateError::Config(_)),
         ) => FailoverVerdict {
             uncertainty: Some(error.first_line()),

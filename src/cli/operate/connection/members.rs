@@ -56,7 +56,7 @@ pub(crate) async fn gather(
 
     let timeout = args.timeout.min(MEMBER_TIMEOUT);
     let others = first.members.iter();
-    let others = others.filter(|member| !is_first(member, &first, &args.server));
+    let others = others.filter(|member| !is_first(member, &first));
     let describe = async |member| {
         let server = Server::connect_to(&address_of(member), &secured, timeout).await?;
         server.describe(&request).await
@@ -66,7 +66,7 @@ pub(crate) async fn gather(
         .collect();
 
     let mut members = first.members.iter();
-    let first_member = members.find(|member| is_first(member, &first, &args.server));
+    let first_member = members.find(|member| is_first(member, &first));
     let mut responses = vec![(first_member, first.mirrors.clone())];
     let mut unresponsive = Vec::new();
     while let Some((member, response)) = pending.next().await {
@@ -120,18 +120,8 @@ fn name_hosts(
 }
 
 /// True if `member` is the process that responded first.
-fn is_first(
-    member: &MirrorMember,
-    first: &DescribeClusterMirrorsResponse,
-    server: &Address,
-) -> bool {
-    match &first.answering {
-        Some(sidecar) => *sidecar == member.sidecar,
-        None => {
-            first.members.len() == 1
-                || (member.host == server.host && member.port == i32::from(server.port))
-        }
-    }
+fn is_first(member: &MirrorMember, first: &DescribeClusterMirrorsResponse) -> bool {
+    first.answering.as_ref() == Some(&member.sidecar)
 }
 
 /// The listener of a process.

@@ -12,11 +12,12 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 use truemirror_config::{ConfigErrors, Security};
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::release::OlderVersion;
 use truemirror_kafka::network::connect::{Address, ConnectError};
 use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::errors::{LostReason, is_certificate_failure, is_login_failure};
-use truemirror_kafka::network::peer::{connect, lacks_credentials};
+use truemirror_kafka::network::peer::{check_listener_version, connect, lacks_credentials};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     COMMAND_CLIENT_ID, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
@@ -139,7 +140,9 @@ pub enum OperateError {
          --command-config FILE"
     )]
     NoCredentials(Address),
-    /// The port belongs to another program, or to an incompatible version.
+    #[error("{0}\nNothing was changed. Until you upgrade, use the command of the older version.")]
+    OlderVersion(#[from] OlderVersion),
+    /// The port belongs to another program.
     #[error(
         "{server} is not a compatible truemirror listener: {source}\n\
          Set --server to the listener.bind address (port 9494 by default), not to a Kafka broker."
@@ -320,6 +323,7 @@ impl Server {
         let connection = connect(address, secured, client_id, timeout, &tasks)
             .await
             .map_err(unreachable)?;
+        check_listener_version(&connection, address)?;
         if lacks_credentials(&connection, secured) {
             return Err(OperateError::NoCredentials(address.clone()));
         }
@@ -337,9 +341,7 @@ impl Server {
         &self,
         request: &DescribeClusterMirrorsRequest,
     ) -> Result<DescribeClusterMirrorsResponse, OperateError> {
-        let response = self.call(request).await?;
-        ensure_accepted("describe", response.error_code, response.error_message())?;
-        Ok(response)
+        self.call_checked("describe", request).await
     }
 
     /// Returns the response, even if it has an error code. Retries until the timeout while the
@@ -372,43 +374,16 @@ impl Server {
         }
     }
 
-    /// Sends a request that older versions do not support, and returns `None` for such a process.
-    /// Fails if the process rejects the request. `what` names the command or the mirror.
-    pub(crate) async fn call_if_supported<R: MirrorRequest>(
-        &self,
-        what: &str,
-        request: &R,
-    ) -> Result<Option<R::Response>, OperateError>
-    where
-        R::Response: MirrorResponse,
-    {
-        let response = match self.call(request).await {
-            Err(OperateError::NotOurs { .. }) => return Ok(None),
-            response => response?,
-        };
-        if response.error_code() == ErrorCode::UNSUPPORTED_VERSION {
-            return Ok(None);
-        }
-
-        ensure_accepted(what, response.error_code(), response.error_message())?;
-        Ok(Some(response))
-    }
-
-    /// Like [`Self::call_if_supported`], but fails if the process does not support the request.
-    pub(crate) async fn call_or_require_upgrade<R: MirrorRequest<Response: MirrorResponse>>(
+    /// Like [`Self::call`], but fails if the process rejects the request. `what` names the command
+    /// or the mirror.
+    pub(crate) async fn call_checked<R: MirrorRequest<Response: MirrorResponse>>(
         &self,
         what: &str,
         request: &R,
     ) -> Result<R::Response, OperateError> {
-        self.call_if_supported(what, request)
-            .await?
-            .ok_or_else(|| OperateError::Refused {
-                what: what.to_owned(),
-                code: ErrorCode::UNSUPPORTED_VERSION,
-                message: Some(
-                    "a process runs an older version; upgrade all processes first".into(),
-                ),
-            })
+        let response = self.call(request).await?;
+        ensure_accepted(what, response.error_code(), response.error_message())?;
+        Ok(response)
     }
 
     fn request_error(&self, source: RequestError) -> OperateError {

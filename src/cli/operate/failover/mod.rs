@@ -17,7 +17,6 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_readiness::FailoverVerdict;
 use truemirror_terminal::output::{abridged, counted, to_json};
-use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{AbandonSourceRequest, TopicRemark};
 
 use self::outside_positions::SignSearch;
@@ -350,18 +349,8 @@ impl TopicCommand<'_> {
         };
         let what = format!("mirror {}", self.mirror);
         let server = Server::connect(self.server).await?;
-
-        match server.call_if_supported(&what, &request).await? {
-            Some(_) => Ok(()),
-            None => Err(OperateError::Refused {
-                what,
-                code: ErrorCode::UNSUPPORTED_VERSION,
-                message: Some(
-                    "the failover continues, but the process does not support --abandon-source"
-                        .into(),
-                ),
-            }),
-        }
+        server.call_checked(&what, &request).await?;
+        Ok(())
     }
 
     /// The command line that waits for this failover to complete.

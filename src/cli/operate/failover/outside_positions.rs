@@ -66,7 +66,7 @@ async fn request_signs(listener: &ServerArgs, mirror: &str) -> Option<Signs> {
         mirror_name: mirror.into(),
     };
     let server = Server::connect(listener).await.ok()?;
-    let response = server.call_if_supported("signs", &request).await.ok()??;
+    let response = server.call_checked("signs", &request).await.ok()?;
     Some(response.into_signs())
 }
 

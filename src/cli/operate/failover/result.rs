@@ -34,8 +34,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// The maximum number of partitions listed in a summary.
 const NAMED_PARTITIONS: usize = 5;
 
-/// The results for the topics of one command. A topic has none after a switch, after a stop by an
-/// older version, or once `recover` has acknowledged its missing records.
+/// The results for the topics of one command. A topic has none after a switch, or once
+/// `recover` has acknowledged its missing records.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
     topics: BTreeMap<Arc<str>, FailoverResult>,
@@ -92,11 +92,8 @@ impl Results {
 
         let deadline = Instant::now() + RESULT_TIMEOUT;
         loop {
-            let results = match Self::request_once(&listener, mirror, &topics).await {
-                Ok(Some(results)) => results,
-                Ok(None) => return Self::failed("the process runs an older version".to_owned()),
-                Err(error) => Self::failed(error.first_line()),
-            };
+            let results = Self::request_once(&listener, mirror, &topics).await;
+            let results = results.unwrap_or_else(|error| Self::failed(error.first_line()));
             if results.error.is_none() || Instant::now() >= deadline {
                 return results;
             }
@@ -108,15 +105,13 @@ impl Results {
         listener: &ServerArgs,
         mirror: &str,
         topics: &BTreeSet<Arc<str>>,
-    ) -> Result<Option<Self>, OperateError> {
+    ) -> Result<Self, OperateError> {
         let request = DescribeStopsRequest {
             only_progress: false,
             mirror_name: mirror.into(),
         };
         let server = Server::connect(listener).await?;
-        let Some(response) = server.call_if_supported("result", &request).await? else {
-            return Ok(None);
-        };
+        let response = server.call_checked("result", &request).await?;
 
         let mut results = Self::default();
         for described in response.topics {
@@ -139,7 +134,7 @@ impl Results {
                 None => results.error = Some(format!("topic {name} has no result yet")),
             }
         }
-        Ok(Some(results))
+        Ok(results)
     }
 
     /// Called if the mirror has a reverse mirror and the other site is unreachable. That site may
@@ -177,7 +172,6 @@ impl Results {
     }
 
     /// Sets an error if one of these topics, which were mirrored until this command, has no result.
-    /// That means that a process of an older version has stopped it.
     pub(crate) fn expect(&mut self, ended_copies: &[Arc<str>]) {
         let mut names = ended_copies.iter();
         if let Some(name) = names.find(|name| !self.topics.contains_key(*name)) {

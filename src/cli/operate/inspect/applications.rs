@@ -23,9 +23,7 @@ pub(crate) async fn request(
         mirror_names: Vec::from_iter(mirror.map(Arc::from)),
     };
     let server = Server::connect(listener).await?;
-    let response = server
-        .call_or_require_upgrade("describe --groups", &request)
-        .await?;
+    let response = server.call_checked("describe --groups", &request).await?;
     decode_report("describe --groups", listener, &response.report)
 }
 

@@ -179,7 +179,7 @@ fn failover(verdict: &Verdict) -> String {
     let loss = match &verdict.loss {
         Some(loss) if loss.most_records == Some(0) => "would lose no records".to_owned(),
         Some(loss) => format!("would lose {}", loss.text),
-        None => loss_by_older_version(verdict),
+        None => "would lose an unknown number of records".to_owned(),
     };
     if verdict.has(Code::NoProcess) {
         format!("requires truemirror to be running at {standby}, and {loss}")
@@ -188,49 +188,11 @@ fn failover(verdict: &Verdict) -> String {
     }
 }
 
-/// Version 0.3.0 reports only the difference between the end offsets, which does not prove that the
-/// logs match.
-fn loss_by_older_version(verdict: &Verdict) -> String {
-    if verdict.findings.iter().any(Finding::leaves_topics_out) {
-        return "would leave topics behind".to_owned();
-    }
-
-    match verdict.lag.and_then(|lag| usize::try_from(lag).ok()) {
-        Some(lag) => format!(
-            "would lose {}, judging by the end offsets (the process runs an older version, which \
-             does not compare records)",
-            counted(lag, "record")
-        ),
-        None => "would lose an unknown number of records".to_owned(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use truemirror_readiness::CommandKind;
 
     use super::*;
-
-    #[test]
-    fn the_lag_reported_by_an_older_version_is_shown_as_the_failover_loss() {
-        let undecided = Finding::new(Severity::Blocker, Code::Undecided, "", "");
-        for (lag, findings, words) in [
-            (
-                Some(7),
-                vec![],
-                "would lose 7 records, judging by the end offsets",
-            ),
-            (Some(0), vec![undecided], "would leave topics behind"),
-            (None, vec![], "an unknown number of records"),
-        ] {
-            let text = direction(&Verdict {
-                lag,
-                findings,
-                ..Verdict::default()
-            });
-            assert!(text.contains(words), "{text}");
-        }
-    }
 
     /// A healthy pair after a failover to the cluster `us`.
     fn pair() -> Verdict {

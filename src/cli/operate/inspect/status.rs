@@ -105,12 +105,6 @@ async fn verdicts_of_process(
 ) -> Result<Vec<Verdict>, OperateError> {
     let nearest = route.nearest().await?;
     let listener = &nearest.listener;
-    if nearest.report.mirrors.is_empty() {
-        return Err(OperateError::Elsewhere(format!(
-            "{} is not truemirror 0.3.0 or later",
-            listener.server
-        )));
-    }
 
     // A process that has read its state asks the others itself about a cluster that it cannot reach.
     let report = Box::pin(report_of(args, listener)).await?;

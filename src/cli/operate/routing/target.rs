@@ -73,13 +73,18 @@ pub(crate) async fn find_target(
     choice: Choice<'_>,
 ) -> Result<Target, OperateError> {
     let route = Route::new(&args.server, route_args)?;
-    // A name without --to needs no verdict, so it also works with a process of an older version.
+    // A name without --to needs no verdict.
     let sufficient_name = match choice.destination() {
         Some(_) => None,
         None => args.name(),
     };
 
-    let (mut responder, verdicts) = match route.nearest().await {
+    let nearest = route.nearest().await;
+    let older = match &nearest {
+        Err(OperateError::OlderVersion(older)) => Some(older.clone()),
+        Ok(_) | Err(_) => None,
+    };
+    let (mut responder, verdicts) = match nearest {
         Ok(responder) => {
             let verdicts = responder.report.mirrors.clone();
             (Some(responder), verdicts)
@@ -110,7 +115,10 @@ pub(crate) async fn find_target(
             let choosing = choose_mirror(&route, verdicts, args.name(), choice, responder.as_mut());
             let verdict = Box::pin(choosing).await?;
             if responder.is_none() || !verdict.is_local {
-                responder = Some(find_process(&route, &verdict, &listener, choice).await?);
+                // An older process must not hide one that can run a failover, so it is reported only
+                // if there is no other.
+                let found = find_process(&route, &verdict, &listener, choice).await;
+                responder = Some(found.map_err(|error| older.map_or(error, OperateError::from))?);
             }
             (verdict.mirror.clone(), Clusters::of(verdict))
         }
@@ -208,9 +216,7 @@ fn only_match(
         return Err(OperateError::Choice(text));
     }
     if verdicts.is_empty() {
-        let text =
-            "the process runs an older version, which requires --mirror and does not support --to";
-        return Err(OperateError::Choice(text.to_owned()));
+        return Err(OperateError::no_such_mirror());
     }
 
     let mut text = "specify exactly one of these directions:".to_owned();

@@ -37,8 +37,7 @@ async fn fetch(
 
     let Some(forecast) = response.epoch_forecasts.pop() else {
         return Err(no_forecast(
-            "the process at --server runs an older version, or does not have this mirror in its \
-             configuration",
+            "the process at --server does not have this mirror in its configuration",
         ));
     };
     if let Some(reason) = forecast.error_message {
@@ -178,8 +177,8 @@ pub(crate) fn unconfirmed(topics: &[MirrorTopicResult]) -> Option<String> {
     let names: Vec<&str> = topics.map(|topic| &*topic.name).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "--raise-epochs has no effect on {}: an earlier failover ran without this flag, or a \
-             process runs an older version. Restart the consumers once the topics are writable\n",
+            "--raise-epochs has no effect on {}: an earlier failover ran without this flag. \
+             Restart the consumers once the topics are writable\n",
             abridged(&names, NAMES_PER_LINE)
         )
     })

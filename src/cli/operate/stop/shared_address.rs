@@ -50,10 +50,7 @@ async fn request_polls(listener: &ServerArgs, mirror: &str) -> Option<SitePolls>
         is_forwarded: false,
     };
     let server = Server::connect(listener).await.ok()?;
-    let response = server
-        .call_if_supported("followers", &request)
-        .await
-        .ok()??;
+    let response = server.call_checked("followers", &request).await.ok()?;
     Some(response.into_polls())
 }
 
@@ -91,9 +88,9 @@ fn outcome_text(outcome: &AddressOutcome, clusters: &Clusters) -> String {
         AddressOutcome::Unconfirmed => {
             format!("A follower has learnt of the move, but does not report its result. {check}")
         }
-        AddressOutcome::Unknown => format!(
-            "A process at {destination} is unreachable or too old to report on followers. {check}"
-        ),
+        AddressOutcome::Unknown => {
+            format!("A process at {destination} has not reported on followers. {check}")
+        }
     };
     format!("{fact}\n{}\n", clusters.restart_advice())
 }

@@ -258,8 +258,7 @@ impl WritableWait<'_> {
         Ok(Delay::from_topics(second, &self.topics, restoring, source))
     }
 
-    /// The process reads the state topic to its end before it responds. An older one reports no
-    /// progress.
+    /// The process reads the state topic to its end before it responds.
     async fn request_progress(&self) -> Result<DescribeStopsResponse, OperateError> {
         let request = DescribeStopsRequest {
             mirror_name: self.mirror.into(),
@@ -268,10 +267,7 @@ impl WritableWait<'_> {
         let what = format!("mirror {}", self.mirror);
 
         let server = Server::connect(self.server).await?;
-        Ok(server
-            .call_if_supported(&what, &request)
-            .await?
-            .unwrap_or_default())
+        server.call_checked(&what, &request).await
     }
 
     /// Prints the causes of the delay. `advice` is used unless `--abandon-source` can end the

@@ -18,15 +18,13 @@ use truemirror_readiness::{Finding, SwitchVerdict};
 use truemirror_terminal::output::{abridged, counted};
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::{
-    BeginSwitchRequest, BeginSwitchResponse, MirrorResponse, StopMirrorTopicsRequest,
-};
+use truemirror_wire::mirror_rpc::{BeginSwitchRequest, BeginSwitchResponse};
 use truemirror_wire::switch_record::{SwitchOptionsFields, SwitchResult};
 
 use self::follow::{aborted_text, done_text, follow, phase_times, unknown_outcome_text};
 use super::arguments::SwitchFlags;
 use super::connection::findings::{self, CLUSTER_TIMEOUT};
-use super::connection::server::{OperateError, Server, ServerArgs, ensure_accepted};
+use super::connection::server::{OperateError, Server, ServerArgs};
 use super::inspect::applications;
 use super::output::clusters::Clusters;
 use super::output::consent::Consent;
@@ -127,28 +125,7 @@ pub async fn switch(
 /// Whether the result refers to a running switch. An ID of 0 means that the request was only a
 /// check, or found nothing to switch.
 const fn is_running(result: &SwitchResult) -> bool {
-    result.id != 0
-}
-
-/// Starts the switch on a process of an older version, by means of a request to stop mirroring.
-/// Such a process does not check readiness again, so this command's check is the only one. The
-/// topics are given only in the `switch` field. A process that does not support switches ignores
-/// that field, and so makes no topic writable.
-async fn send_as_stop(
-    server: &Server,
-    what: &str,
-    request: BeginSwitchRequest,
-) -> Result<SwitchResult, OperateError> {
-    let request = StopMirrorTopicsRequest {
-        mirror_name: request.mirror_name,
-        dry_run: request.dry_run,
-        switch: request.options,
-        ..StopMirrorTopicsRequest::default()
-    };
-    let response = server.call(&request).await?;
-
-    ensure_accepted(what, response.error_code, response.error_message())?;
-    Ok(response.switch)
+    result.id > 0
 }
 
 /// The requests of the command. The number identifies a preparation.
@@ -548,25 +525,12 @@ impl SwitchCommand<'_> {
         let server = Server::connect(&listener).await?;
 
         let what = format!("mirror {}", self.mirror);
-        let response = match server.call_if_supported(&what, &request).await? {
-            Some(response) if response.is_unprepared => return Ok(None),
-            Some(response) => response,
-            None => BeginSwitchResponse {
-                switch: send_as_stop(&server, &what, request).await?,
-                ..BeginSwitchResponse::default()
-            },
-        };
+        let response = server.call_checked(&what, &request).await?;
+        if response.is_unprepared {
+            return Ok(None);
+        }
 
         let result = &response.switch;
-        if result.id < 0 {
-            return Err(OperateError::Refused {
-                what,
-                code: ErrorCode::UNSUPPORTED_VERSION,
-                message: Some(
-                    "a process does not support switch; upgrade all processes first".into(),
-                ),
-            });
-        }
         if !is_running(result) && result.topics.is_empty() && result.stopped.is_empty() {
             return Err(OperateError::NoTopic {
                 mirror: self.mirror.to_owned(),

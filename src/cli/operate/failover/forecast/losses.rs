@@ -396,8 +396,8 @@ impl Losses<'_> {
 
     pub(super) fn groups(&self, contact: SourceContact) -> Vec<String> {
         let Some(forecast) = self.forecast else {
-            let message = "the process at --server cannot estimate the loss: it runs an older \
-                           version, or does not have this mirror in its configuration";
+            let message = "the process at --server cannot estimate the loss: it does not have \
+                           this mirror in its configuration";
             return vec![message.to_owned()];
         };
         if let Some(reason) = &forecast.groups_unknown {

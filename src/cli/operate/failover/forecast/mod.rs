@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::failover::forecast::Count;
-use truemirror_domain::failover::observation::{Observation, Observations};
+use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::types::TopicPartition;
 use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeCopiesRequest, DescribeCopiesResponse, DescribedMirror,
@@ -23,7 +22,7 @@ use self::losses::{UNKNOWN, losses_by_partition, missing_records};
 use crate::operate::connection::members::{find_mirror, gather, merge};
 use crate::operate::connection::server::{OperateError, Server, ServerArgs};
 use crate::operate::output::causes::{by_cause, in_state};
-use crate::operate::output::show::{known_duration, state_of};
+use crate::operate::output::show::state_of;
 
 /// A mirror as all processes describe it, and the loss forecast of the process that the command
 /// talks to (the server).
@@ -31,7 +30,7 @@ use crate::operate::output::show::{known_duration, state_of};
 pub(super) struct Forecast {
     mirror: DescribedMirror,
     forecast: Option<MirrorForecast>,
-    /// The mirror's `metadata_refresh_interval`. `None` if the server runs an older version.
+    /// The mirror's `metadata_refresh_interval`.
     refresh_interval: Option<Duration>,
     observations: Observations,
     /// The topics that are no longer mirrored, and that the command names.
@@ -73,7 +72,7 @@ pub(super) async fn fetch(
     }
 
     let mirror = find_mirror(&gathered, name)?.clone();
-    let unmirrored = copies.iter().flat_map(|copies| &copies.unmirrored_topics);
+    let unmirrored = copies.unmirrored_topics.iter();
     let unmirrored: Vec<_> = unmirrored
         .filter(|topic| selection.name_set.contains(*topic))
         .map(ToString::to_string)
@@ -87,64 +86,26 @@ pub(super) async fn fetch(
         });
     }
 
-    let refresh_interval = copies
-        .as_ref()
-        .and_then(DescribeCopiesResponse::refresh_interval);
-    let observations = match copies {
-        Some(copies) => copies.into_observations(),
-        None => observations_from_lags(&mirror, forecast.as_ref()),
-    };
     Ok(Forecast {
         mirror,
         forecast,
-        refresh_interval,
-        observations,
+        refresh_interval: copies.refresh_interval(),
+        observations: copies.into_observations(),
         unmirrored,
     })
 }
 
-/// Derives the age of each partition's copy from what version 0.3.0 reports: the time lag, or the
-/// age of the records held back by an open transaction, which that lag does not include.
-fn observations_from_lags(
-    mirror: &DescribedMirror,
-    forecast: Option<&MirrorForecast>,
-) -> Observations {
-    let mut observations = Observations::new();
-    for topic in &mirror.topics {
-        for partition in &topic.partitions {
-            let name = TopicPartition::of(&topic.topic_name, partition.partition_index);
-            let age = known_duration(partition.lag_ms);
-            observations.insert(
-                name,
-                Observation {
-                    age,
-                    ..Observation::default()
-                },
-            );
-        }
-    }
-
-    for loss in forecast.iter().flat_map(|forecast| &forecast.partitions) {
-        let name = TopicPartition::of(&loss.topic_name, loss.partition_index);
-        let waiting = known_duration(loss.waiting_ms).unwrap_or_default();
-        if let Some(observation) = observations.get_mut(&name) {
-            observation.age = observation.age.map(|lag| lag.max(waiting));
-        }
-    }
-    observations
-}
-
-/// Asks how old the copy of each partition is. Returns `None` if the process runs an older version.
+/// Asks how old the copy of each partition is.
 async fn describe_copies(
     args: &ServerArgs,
     mirror: &str,
-) -> Result<Option<DescribeCopiesResponse>, OperateError> {
+) -> Result<DescribeCopiesResponse, OperateError> {
     let request = DescribeCopiesRequest {
         mirror_name: mirror.into(),
         is_forwarded: false,
     };
     let server = Server::connect(args).await?;
-    server.call_if_supported("forecast", &request).await
+    server.call_checked("forecast", &request).await
 }
 
 /// The partitions of a forecast, without states.
@@ -241,6 +202,8 @@ impl Forecast {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+    use truemirror_domain::failover::observation::Observation;
+    use truemirror_domain::types::TopicPartition;
 
     use truemirror_domain::side::BySide;
     use truemirror_readiness::{FailoverVerdict, SourceContact};
@@ -535,28 +498,6 @@ mod tests {
             max_lag: Some(Duration::MAX),
         };
         assert!(losses.check_limits(&limits).is_err());
-    }
-
-    #[test]
-    fn the_loss_in_seconds_is_derived_from_the_lags_of_an_older_version() {
-        let forecast = forecast();
-        for (lag_ms, seconds) in [(-1, None), (2_000, Some(60)), (70_000, Some(70))] {
-            let mut mirror = mirror();
-            for topic in &mut mirror.topics {
-                for partition in &mut topic.partitions {
-                    partition.lag_ms = lag_ms;
-                }
-            }
-
-            let observations = observations_from_lags(&mirror, Some(&forecast));
-            let losses = Losses {
-                rows: rows(&mirror, Some(&forecast), &observations, |_| true),
-                ..Losses::default()
-            };
-
-            let expected = seconds.map(Duration::from_secs);
-            assert_eq!(losses.total().time(), expected, "{lag_ms}");
-        }
     }
 
     #[test]
