@@ -81,8 +81,8 @@ pub(super) fn writer(incarnation: &Arc<str>, generation: Option<i32>) -> Arc<str
     }
 }
 
-/// The group generation in a name that `writer` has built. `None` for operator commands and for
-/// processes of older versions, which send none.
+/// The group generation in a name that `writer` has built. `None` for operator commands, which send
+/// none.
 pub fn generation_of(writer: &str) -> Option<i32> {
     writer.rsplit_once('@')?.1.parse().ok()
 }

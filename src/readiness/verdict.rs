@@ -158,10 +158,9 @@ impl Finding {
 #[serde(default)]
 pub struct ClusterState {
     pub name: String,
-    /// The addresses in truemirror's configuration. Empty if the process has an older version.
+    /// The addresses in truemirror's configuration.
     pub bootstrap_servers: Vec<String>,
-    /// `None` if the cluster has never responded or was replaced, or if the process has an older
-    /// version.
+    /// `None` if the cluster has never responded or was replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
     /// Whether the cluster responded; `None` if it was not asked.
@@ -201,7 +200,7 @@ pub struct Process {
     pub host: String,
     /// The address at which the process accepts requests.
     pub listener: String,
-    /// The name that the host reports for itself. `None` if the process has an older version.
+    /// The name that the host reports for itself. `None` if the group does not show it.
     pub host_name: Option<String>,
     /// The URL of its status page, if the process names one.
     pub page: Option<String>,
@@ -304,8 +303,7 @@ pub struct Verdict {
     pub deleted_topics: Vec<String>,
     /// The maximum number of records that a failover would lose, which is `most_records` of `loss`.
     pub lag: Option<i64>,
-    /// The loss of a failover if the source died now. `None` if it was not asked for, or if the
-    /// process has an older version.
+    /// The loss of a failover if the source died now. `None` if it was not asked for.
     pub loss: Option<LossReport>,
     /// The age of the synced consumer offsets, which is how much work a failover would repeat. Only
     /// the process that syncs them knows it.

@@ -21,7 +21,7 @@ pub fn client_id_of_command(name: &str) -> String {
     format!("{COMMAND_CLIENT_ID}/{name}")
 }
 
-/// The reverse of [`client_id_of_command`]. `None` for older commands and for other programs.
+/// The reverse of [`client_id_of_command`]. `None` for a client ID that names no command.
 pub fn typed_name(client_id: &str) -> Option<&str> {
     client_id.strip_prefix(COMMAND_CLIENT_ID)?.strip_prefix('/')
 }

@@ -1,9 +1,6 @@
 //! truemirror's own requests for moving clients to the standby cluster. The requests start a
 //! switch, end the wait for an unreachable source, and query the results of stops, the progress of
 //! partitions, and affected applications.
-//!
-//! They are separate from the requests of KIP-1279, which stay unchanged, so that an older version
-//! of the command still gets the checks that it had.
 
 use std::sync::Arc;
 use std::time::Duration;
