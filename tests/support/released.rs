@@ -5,7 +5,7 @@ use tokio::process::Command;
 use super::operate::text;
 
 /// The commit of the release that must be able to run beside this version.
-pub const PREVIOUS_RELEASE: &str = "11a30a6e";
+pub const PREVIOUS_RELEASE: &str = "2dbdd421";
 
 /// The path of the program of a commit. The first call builds it, which takes minutes.
 pub async fn released_program(commit: &str) -> String {
