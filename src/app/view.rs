@@ -12,6 +12,7 @@ use truemirror_config::{Config, are_known_to_differ};
 use truemirror_coordinator::{Handle, MirrorWork, PendingFinalSyncs, ReadModel};
 use truemirror_domain::address::Address;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::status::{
@@ -510,7 +511,7 @@ fn add_unreplaced_topics(status: &mut MirrorStatus, model: &ReadModel, mirror: &
             });
         }
         status.partitions.push(PartitionStatus {
-            reason: Some(reason),
+            reason: Some(Arc::new(reason)),
             permanent: true,
             ..PartitionStatus::new(name.topic, name.partition, PartitionState::Failed)
         });
@@ -519,13 +520,15 @@ fn add_unreplaced_topics(status: &mut MirrorStatus, model: &ReadModel, mirror: &
 
 /// Shows partitions as STOPPING until the final consumer offsets of their groups are synced.
 fn delay_stops(mirror: &mut MirrorStatus, rounds: &PendingFinalSyncs) {
-    let delay =
-        |topic: &Arc<str>, partition, state: &mut PartitionState, reason: &mut Option<String>| {
-            if rounds.delays(topic, partition, *state) {
-                *state = PartitionState::Stopping;
-                *reason = Some(rounds.reason(topic).to_owned());
-            }
-        };
+    let delay = |topic: &Arc<str>,
+                 partition,
+                 state: &mut PartitionState,
+                 reason: &mut Option<Arc<Reason>>| {
+        if rounds.delays(topic, partition, *state) {
+            *state = PartitionState::Stopping;
+            *reason = Some(Reason::without_code(rounds.reason(topic)).into());
+        }
+    };
 
     for own in &mut mirror.partitions {
         delay(&own.topic, own.partition, &mut own.state, &mut own.reason);
@@ -562,7 +565,7 @@ fn partitions_elsewhere(
             let state = value.shown_state();
             RecordedPartition {
                 state: topic.map_or(state, |topic| topic.shown(state)),
-                reason: value.error_message.as_deref().map(str::to_owned),
+                reason: value.reason,
                 topic: key.topic,
                 partition: key.partition,
             }

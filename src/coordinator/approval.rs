@@ -15,7 +15,6 @@ use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_domain::topics::kept_copy::DestinationUse;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::current_offsets;
-use truemirror_wire::reason_text::is_repair_given_up;
 
 use super::earlier::Earlier;
 use super::handle::Handle;
@@ -27,7 +26,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 impl ReadModel {
     /// Returns, for each topic, the partitions whose repair waits for an operator.
     pub fn waiting_repairs(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<i32>> {
-        let waiting = self.pick_partitions(mirror, |value| is_repair_given_up(value).then_some(()));
+        let waiting =
+            self.pick_partitions(mirror, |value| value.is_repair_given_up().then_some(()));
 
         let mut by_topic: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for name in waiting.into_keys().map(|key| key.partition) {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_domain::fill::FillStage;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::{PartitionWrite, Refusal, last_mirror};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
@@ -101,7 +102,7 @@ pub(super) fn write_request(
             last_mirror_epoch: last.map_or(-1, |last| last.last_mirror_epoch.0),
             state: write.state.unwrap_or_default().number(),
             state_epoch: write.expected_state_epoch.unwrap_or(-1),
-            error_message: write.error_message.clone(),
+            reason: write.reason.clone(),
             last_mirror_offset: last.map_or(-1, |last| last.last_mirror_offset),
             adopted_below: write.adopted_end.unwrap_or(-1),
             producer_generation: write.producer_generation.unwrap_or(-1),
@@ -200,7 +201,7 @@ fn read_state(response: ReadMirrorStatesPartitionResult) -> ReadResponse {
         state,
         previous_state: PartitionState::from_number(response.previous_state).unwrap_or_default(),
         retry_attempt: response.retry_attempt,
-        error_message: response.error_message,
+        reason: response.reason,
         state_epoch: response.state_epoch,
         adopted_end: response.adopted_below,
         producer_generation: response.producer_generation,
@@ -231,7 +232,7 @@ pub fn read_result(index: i32, response: ReadResponse) -> ReadMirrorStatesPartit
                 previous_state: value.previous_state.number(),
                 retry_attempt: value.retry_attempt,
                 state_epoch,
-                error_message: value.error_message,
+                reason: value.reason,
                 last_mirror_offset: last.map_or(-1, |last| last.last_mirror_offset),
                 adopted_below: value.adopted_end,
                 producer_generation: value.producer_generation,
@@ -244,11 +245,11 @@ pub fn read_result(index: i32, response: ReadResponse) -> ReadMirrorStatesPartit
             }
         }
         Err(reason) => {
-            let (error_code, error_message) = unavailable(reason);
+            let (error_code, message) = unavailable(reason);
             ReadMirrorStatesPartitionResult {
                 partition_index: index,
                 error_code,
-                error_message,
+                reason: message.map(|message| Reason::without_code(&*message).into()),
                 state: PartitionState::Unknown.number(),
                 ..ReadMirrorStatesPartitionResult::default()
             }
@@ -280,7 +281,7 @@ pub fn write_of(partition: &WriteMirrorStatesPartition) -> Option<PartitionWrite
     Some(PartitionWrite {
         state: (state != PartitionState::Unknown).then_some(state),
         expected_state_epoch: (partition.state_epoch >= 0).then_some(partition.state_epoch),
-        error_message: partition.error_message.clone(),
+        reason: partition.reason.clone(),
         divergence: divergence(partition.diverged_topic_id, partition.diverged_at),
         retry_attempt: (partition.retry_attempt >= -1).then_some(partition.retry_attempt),
         last_mirror: last_mirror(
@@ -329,7 +330,7 @@ mod tests {
                 })),
                 state: Some(PartitionState::Failed),
                 expected_state_epoch: Some(0),
-                error_message: Some("why".into()),
+                reason: Some(Reason::without_code("why").into()),
                 retry_attempt: Some(-1),
                 last_mirror: last_mirror(LeaderEpoch(3), 7),
                 adopted_end: Some(0),

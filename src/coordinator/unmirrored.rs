@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::{Code, Reason, recover_command};
 use truemirror_domain::shard::Shard;
 use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::unmirrored::{
@@ -16,15 +16,12 @@ use truemirror_domain::state_topic::unmirrored::{
 use truemirror_domain::topics::unmirrored::Survivor;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::Metadata;
-use truemirror_wire::reason_text;
 
 use super::model::ReadModel;
 use super::pair_records::PairRecords;
 
 const RECREATED: &str = "the topic was deleted and created again on the source, and the \
                          destination still has the old records";
-const RECREATED_REMEDY: &str = "to review them and mirror the new topic, run truemirror recover";
-
 impl ReadModel {
     pub fn unmirrored_cause(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<UnmirroredCause> {
         if self.is_finished(mirror, topic) {
@@ -67,15 +64,16 @@ impl ReadModel {
         }
     }
 
-    /// The text that says why a recreated topic is not being mirrored.
-    pub fn replacement_reason(&self, mirror: &Arc<str>, topic: &Arc<str>) -> String {
+    /// Why a recreated topic is not being mirrored.
+    pub fn replacement_reason(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Reason {
         let mut reason = Reason::new(Code::SourceTopicRecreated, RECREATED);
         if self.replacement(mirror, topic).awaits_operator() {
-            reason = reason
-                .with_remedy(RECREATED_REMEDY)
-                .with_command(mirror, topic);
+            let recover = recover_command(mirror, topic);
+            reason = reason.with_remedy(format!(
+                "to review them and mirror the new topic, run {recover}"
+            ));
         }
-        reason_text::encode(&reason)
+        reason
     }
 
     /// The partitions of the recreated topics whose old copies wait for an operator. They count as

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::reasons::Reason;
 use crate::state_topic::source_watch::LateWrites;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::types::{BrokerId, ProducerId};
@@ -94,8 +95,8 @@ pub struct RecordedPartition {
     pub partition: i32,
     /// Its state.
     pub state: PartitionState,
-    /// Why it is FAILED or waits, in words.
-    pub reason: Option<String>,
+    /// Why it is FAILED or waits.
+    pub reason: Option<Arc<Reason>>,
 }
 
 impl RecordedMirror {
@@ -235,8 +236,7 @@ impl JobStatus {
 pub struct TopicError {
     /// The topic.
     pub topic: Arc<str>,
-    /// The reason, in words.
-    pub reason: String,
+    pub reason: Reason,
 }
 
 /// One mirrored partition. Unknown offsets are absent.
@@ -249,7 +249,7 @@ pub struct PartitionStatus {
     /// Its state.
     pub state: PartitionState,
     /// Why the partition is FAILED or waits.
-    pub reason: Option<String>,
+    pub reason: Option<Arc<Reason>>,
     /// Number of retries in a row.
     pub retry_attempt: u32,
     /// Seconds until the next retry.

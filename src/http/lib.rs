@@ -222,6 +222,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::net::SocketAddr;
     use std::path::Path;
+    use truemirror_domain::reasons::Reason;
 
     use hyper::header::{ACCEPT_ENCODING, HeaderMap, HeaderValue};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -278,7 +279,7 @@ mod tests {
 
     fn status() -> Status {
         let mut partition = PartitionStatus::new(Arc::from("t\"1"), 3, PartitionState::Failed);
-        partition.reason = Some("diverged at 17".to_owned());
+        partition.reason = Some(Reason::without_code("diverged at 17").into());
         partition.lag_records = Some(5);
         let mirror = MirrorStatus {
             name: "eu".to_owned(),

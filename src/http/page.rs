@@ -17,7 +17,6 @@ use ring::digest::{SHA256, digest};
 use serde_json::json;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::rules::{LossEffect, OnPage, Rules};
-use truemirror_wire::reason_text::REWORDINGS;
 
 const FRAME: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
@@ -66,8 +65,7 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
 });
 
 /// Generates the constants for the script. `CODES` lists the reason codes in each category that the
-/// script handles specially. `REWORDINGS` maps the texts in which reasons are stored to the wording
-/// that is shown now.
+/// script handles specially.
 fn constants() -> String {
     let names = |fits: fn(Rules) -> bool| -> Vec<&str> {
         let codes = Code::ALL.iter().filter(|code| fits(code.rules()));
@@ -80,10 +78,7 @@ fn constants() -> String {
         "blockedFills": names(|rules| rules.on_page == OnPage::BlockedFill),
         "slowFills": names(|rules| matches!(rules.on_page, OnPage::SlowFill | OnPage::BlockedFill)),
     });
-    format!(
-        "const CODES = {lists};\nconst REWORDINGS = {};\n",
-        json!(REWORDINGS)
-    )
+    format!("const CODES = {lists};\n")
 }
 
 /// True for a browser. Other clients get the list of paths.

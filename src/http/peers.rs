@@ -100,7 +100,7 @@ fn partition<'a>(topic: &'a str, described: &'a DescribedMirrorPartition) -> Par
         topic,
         partition: described.partition_index,
         state: &described.state_value,
-        reason: ReasonJson::of(described.error_message.as_deref()),
+        reason: ReasonJson::of(described.reason.as_deref()),
         retry_attempt: described.retry_attempt.max(0),
         next_retry_seconds: seconds(described.next_retry_ms),
         // A negative `retry_attempt` is the protocol's way to say that a failure is not retried.

@@ -11,7 +11,6 @@ use truemirror_domain::status::{
     PartitionStatus, RecordedMirror, RecordedPartition, Status, TopicError,
 };
 use truemirror_domain::topics::configs::differs_from_held;
-use truemirror_wire::reason_text;
 
 /// The snapshot as indented JSON: people read it with curl.
 pub(super) fn encode(
@@ -151,10 +150,7 @@ pub(super) struct ReasonJson {
 }
 
 impl ReasonJson {
-    /// Splits a stored reason into its message and its code.
-    pub(super) fn of(stored: Option<&str>) -> Self {
-        let reason = stored.map(reason_text::decode);
-        let reason = reason.as_ref();
+    pub(super) fn of(reason: Option<&Reason>) -> Self {
         Self {
             reason: reason.map(Reason::message),
             reason_code: reason.and_then(Reason::code_name).map(str::to_owned),

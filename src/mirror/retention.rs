@@ -92,10 +92,11 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
                      allows ({limit})"
                 ),
             )
-            .with_remedy(
+            .with_remedy(format!(
                 "raise this limit or set mirror.fill.method = \"takeover\", then run \
-                     truemirror recover, or exclude the topic",
-            );
+                     {}, or exclude the topic",
+                partition.recover_command(cx)
+            ));
             return partition.fail("prefix", reason, Cause::Permanent, cx, effects);
         }
         Beginning::LeadIn {
@@ -348,7 +349,8 @@ pub(crate) fn compare_starts(
         && start > partition.newest_turn(cx).removable_below()
     {
         let cause = Cause::of_difference(missing.diverged_at());
-        partition.fail("diverged", missing.reason(), cause, cx, effects);
+        let reason = missing.reason(&partition.recover_command(cx));
+        partition.fail("diverged", reason, cause, cx, effects);
     }
 }
 

@@ -11,12 +11,12 @@ use truemirror_domain::failback::history::behind_stop;
 use truemirror_domain::failback::recreate::divergence;
 use truemirror_domain::failback::transactions::RecordedFailure;
 use truemirror_domain::gate::Destruction;
+use truemirror_domain::reasons::recover_command;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_takeover::Truncation;
 use truemirror_verify::alignment::Alignment;
 use truemirror_verify::{PARTITIONS_AT_ONCE, Surplus};
-use truemirror_wire::reason_text;
 
 use super::subject::Subject;
 use super::unknown::Unknown;
@@ -113,8 +113,9 @@ impl Subject<'_> {
                 "records were appended at the wrong position at {offsets}"
             ))),
             Alignment::Differs(failure) => {
-                let recorded = RecordedFailure::of(&failure, policy);
-                let message = in_partition(&reason_text::reword(&recorded.reason.message()));
+                let recover = recover_command(&self.settings.mirror, self.name);
+                let recorded = RecordedFailure::of(&failure, policy, &recover);
+                let message = in_partition(&recorded.reason.message());
                 match recorded.diverged_at {
                     Some(_) => TopicComparison::Differs(message),
                     None => TopicComparison::Fails(message),

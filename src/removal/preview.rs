@@ -3,7 +3,8 @@
 //! topic. For a removal it also counts the records and lists the blockers. It changes nothing.
 
 use truemirror_domain::failback::recreate::OnDivergence;
-use truemirror_domain::reasons::with_command;
+use truemirror_domain::reasons::{DivergenceRemedy, recover_command};
+
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_takeover::{Takeover, TakeoverError};
@@ -54,7 +55,11 @@ enum Decision {
 
 impl Decision {
     /// Records are removed only for a proven difference, and only if the policy says so.
-    fn of(verdict: TopicComparison, policy: OnDivergence) -> Result<Self, Unknown> {
+    fn of(
+        verdict: TopicComparison,
+        policy: OnDivergence,
+        recover: String,
+    ) -> Result<Self, Unknown> {
         let preview = match verdict {
             TopicComparison::Same => {
                 Preview::Continues("all of its records also exist on the active cluster".to_owned())
@@ -63,7 +68,10 @@ impl Decision {
             TopicComparison::Fails(message) => Preview::Fails(message),
             TopicComparison::Unknown(message) => return Err(Unknown::Comparison(message)),
             TopicComparison::Differs(reason) => match policy {
-                OnDivergence::Fail => Preview::Differs(format!("{reason}; {}", policy.remedy())),
+                OnDivergence::Fail => {
+                    let remedy = DivergenceRemedy::Manual { recover };
+                    Preview::Differs(format!("{reason}; {remedy}"))
+                }
                 OnDivergence::Recreate => return Ok(Self::Recreate { reason }),
                 OnDivergence::Truncate => return Ok(Self::Truncate { reason }),
             },
@@ -87,7 +95,8 @@ impl Subject<'_> {
         let not_copied = self.common_partitions().filter(|index| !is_copied(index));
         let verdict = self.compare(not_copied.collect()).await;
 
-        let mut preview = match Decision::of(verdict, self.settings.on_divergence)? {
+        let recover = recover_command(&self.settings.mirror, self.name);
+        let mut preview = match Decision::of(verdict, self.settings.on_divergence, recover)? {
             Decision::KeepRecords(preview) => preview,
             Decision::Recreate { reason } => self.preview_recreation(reason).await?,
             Decision::Truncate { reason } => self.preview_truncation(reason, takeover).await?,
@@ -202,13 +211,14 @@ impl Subject<'_> {
         let uploads = takeover.check_uploads(&self.cuts(cuts)).await;
         let checked = match uploads {
             refused @ Err(TakeoverError::Refused(_)) => refused.map(drop),
-            Ok(_) | Err(TakeoverError::Retriable(_)) => takeover.check().await,
+            Ok(_) | Err(TakeoverError::Retriable(_) | TakeoverError::Busy(_)) => {
+                takeover.check().await
+            }
         };
 
         let Err(TakeoverError::Refused(message)) = checked else {
             return None;
         };
-        let message = with_command(&message, &self.settings.mirror, self.name);
         Some(RepairBlocker::Fatal(message))
     }
 }
@@ -239,15 +249,18 @@ mod tests {
             ),
         ];
         for (verdict, expected) in cases {
-            let outcomes = policies.map(|policy| match Decision::of(verdict.clone(), policy) {
-                Ok(Decision::KeepRecords(Preview::Continues(_))) => "continues",
-                Ok(Decision::KeepRecords(Preview::Fails(_))) => "fails",
-                Ok(Decision::KeepRecords(Preview::Differs(_))) => "differs",
-                Ok(Decision::KeepRecords(preview)) => panic!("{preview:?}"),
-                Ok(Decision::Recreate { .. }) => "recreates",
-                Ok(Decision::Truncate { .. }) => "truncates",
-                Err(_) => "unknown",
-            });
+            let outcomes =
+                policies.map(
+                    |policy| match Decision::of(verdict.clone(), policy, why()) {
+                        Ok(Decision::KeepRecords(Preview::Continues(_))) => "continues",
+                        Ok(Decision::KeepRecords(Preview::Fails(_))) => "fails",
+                        Ok(Decision::KeepRecords(Preview::Differs(_))) => "differs",
+                        Ok(Decision::KeepRecords(preview)) => panic!("{preview:?}"),
+                        Ok(Decision::Recreate { .. }) => "recreates",
+                        Ok(Decision::Truncate { .. }) => "truncates",
+                        Err(_) => "unknown",
+                    },
+                );
             assert_eq!(outcomes, expected, "{verdict:?}");
         }
     }

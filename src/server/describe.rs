@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use truemirror_coordinator::PendingFinalSyncs;
 use truemirror_coordinator::messages::refused;
-use truemirror_domain::reasons::with_command;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::Refusal;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
@@ -20,7 +20,6 @@ use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorJob, DescribedMirrorPartition,
     DescribedMirrorTopic, HeldConfig, LastMirrorEpochPartition, LastMirrorEpochResult,
 };
-use truemirror_wire::reason_text;
 use truemirror_wire::switch_record::SwitchFields;
 
 use super::mirror_service::MirrorService;
@@ -129,7 +128,7 @@ impl MirrorService {
         let records = model.topics(&name);
 
         let partitions = self.describe_partitions(&name, status, &records, &last_rounds);
-        let mut partitions_by_topic = group_by_topic(&name, partitions);
+        let mut partitions_by_topic = group_by_topic(partitions);
         add_stopping_topics(&mut partitions_by_topic, &records);
 
         for (topic, note) in model.unmirrored(&name) {
@@ -223,24 +222,18 @@ impl MirrorService {
             partition_index: 0,
             state_value: state.name().into(),
             retry_attempt: if awaits_operator { -1 } else { 0 },
-            error_message: Some(model.replacement_reason(mirror, topic).into()),
+            reason: Some(model.replacement_reason(mirror, topic).into()),
             state_epoch: -1,
             ..DescribedMirrorPartition::default()
         }
     }
 }
 
-/// Groups the partitions by topic, and adds the mirror and topic to any command suggested in their
-/// reasons.
 fn group_by_topic(
-    mirror: &str,
     partitions: BTreeMap<TopicPartition, DescribedMirrorPartition>,
 ) -> PartitionsByTopic {
     let mut topics = PartitionsByTopic::new();
-    for (key, mut partition) in partitions {
-        partition.error_message = partition
-            .error_message
-            .map(|reason| with_command(&reason, mirror, &key.topic).into());
+    for (key, partition) in partitions {
         topics.entry(key.topic).or_default().push(partition);
     }
     topics
@@ -262,7 +255,7 @@ fn add_stopping_topics(topics: &mut PartitionsByTopic, records: &BTreeMap<Arc<st
             vec![DescribedMirrorPartition {
                 partition_index: 0,
                 state_value: PartitionState::Stopping.name().into(),
-                error_message: Some(reason.into()),
+                reason: Some(Reason::without_code(reason).into()),
                 state_epoch: -1,
                 ..DescribedMirrorPartition::default()
             }]
@@ -349,19 +342,25 @@ fn describe_recorded_partition(
 ) -> DescribedMirrorPartition {
     let partition_state = value.shown_state();
     let mut shown_state = topic.map_or(partition_state, |topic| topic.shown(partition_state));
-    let mut wait_reason = (shown_state != partition_state).then(|| Arc::from(LIFTING));
+    let mut wait_reason = (shown_state != partition_state).then_some(LIFTING);
     if last_rounds.delays(&key.partition.topic, key.partition.partition, shown_state) {
         shown_state = PartitionState::Stopping;
-        wait_reason = Some(last_rounds.reason(&key.partition.topic).into());
+        wait_reason = Some(last_rounds.reason(&key.partition.topic));
     }
 
     DescribedMirrorPartition {
         partition_index: key.partition.partition,
         state_value: shown_state.name().into(),
         retry_attempt: value.retry_attempt,
-        error_message: wait_reason
-            .or_else(|| value.error_message.clone())
-            .or_else(|| Some(reason_text::encode(&value.data_loss.reason()?).into())),
+        reason: wait_reason
+            .map(|facts| Reason::without_code(facts).into())
+            .or_else(|| value.reason.clone())
+            .or_else(|| {
+                value
+                    .data_loss
+                    .reason(&key.mirror, &key.partition.topic)
+                    .map(Arc::new)
+            }),
         state_epoch: value.state_epoch,
         ..DescribedMirrorPartition::default()
     }
@@ -389,7 +388,7 @@ fn describe_owned_partition(
         lag: status.known_lag().unwrap_or(-1),
         state_value: status.state.name().into(),
         retry_attempt: if status.permanent { -1 } else { attempt },
-        error_message: status.reason.as_deref().map(Arc::from),
+        reason: status.reason.clone(),
         lag_ms: millis(status.lag_seconds),
         undecided_records: status.undecided_records.unwrap_or(-1),
         source_log_start_offset: status.source_log_start_offset.unwrap_or(-1),

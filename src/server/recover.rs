@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::additions::Listing;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::{PartitionWrite, Refusal};
 use truemirror_domain::state_topic::failover::FailoverNote;
 use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
@@ -20,8 +21,6 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     MirrorTopicName, MirrorTopicResult, RecoverMirrorTopicsRequest, TopicRemark,
 };
-use truemirror_wire::reason_text;
-use truemirror_wire::reason_text::is_repair_given_up;
 
 use super::call_error::{CallError, topic_result};
 use super::mirror_service::MirrorService;
@@ -129,7 +128,7 @@ impl MirrorService {
                 .is_some_and(|record| record.pair.is_some());
             let given_up: BTreeSet<_> = failed
                 .iter()
-                .filter(|(_, value)| !has_pair && is_repair_given_up(value))
+                .filter(|(_, value)| !has_pair && value.is_repair_given_up())
                 .map(|(key, _)| Arc::clone(&key.partition.topic))
                 .collect();
 
@@ -302,7 +301,7 @@ impl MirrorService {
     /// retry itself approves nothing: a repair that no permit covers waits again.
     pub(super) async fn retry_waiting_repairs(&self, mirror: &Arc<str>, topics: &BTreeSet<&str>) {
         let retries = self.states.model().pick_partitions(mirror, |value| {
-            is_repair_given_up(value).then(|| PartitionWrite {
+            value.is_repair_given_up().then(|| PartitionWrite {
                 data_loss: None,
                 ..recovery(value)
             })
@@ -371,14 +370,15 @@ fn is_recoverable(value: &PartitionValue) -> bool {
 fn recovery(value: &PartitionValue) -> PartitionWrite {
     let failed = value.state == PartitionState::Failed;
 
-    let reason = value.error_message.as_deref().unwrap_or_default();
+    let may_need_new_copy = value
+        .reason
+        .as_deref()
+        .is_some_and(Reason::may_need_new_copy);
     let retried_as = match value.previous_state.retried_as() {
         // The topic had diverged. Compare both logs again, since the destination topic has been or
         // will be replaced.
         _ if value.divergence.is_some() => PartitionState::LogTruncation,
-        PartitionState::Mirroring if reason_text::may_need_new_copy(reason) => {
-            PartitionState::LogTruncation
-        }
+        PartitionState::Mirroring if may_need_new_copy => PartitionState::LogTruncation,
         state => state,
     };
 

@@ -202,7 +202,7 @@ impl Registration<'_> {
 
 fn refused(id: BrokerId, code: ErrorCode) -> TakeoverError {
     match code {
-        ErrorCode::DUPLICATE_BROKER_REGISTRATION => TakeoverError::busy(id),
+        ErrorCode::DUPLICATE_BROKER_REGISTRATION => TakeoverError::Busy(id),
         ErrorCode::REQUEST_TIMED_OUT => TakeoverError::Retriable(format!(
             "the controllers have not registered broker {id}: {code}"
         )),
@@ -362,7 +362,10 @@ mod tests {
             (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, false),
             (ErrorCode::UNSUPPORTED_VERSION, false),
         ] {
-            let found = matches!(refused(BrokerId(9), code), TakeoverError::Retriable(_));
+            let found = matches!(
+                refused(BrokerId(9), code),
+                TakeoverError::Retriable(_) | TakeoverError::Busy(_)
+            );
             assert_eq!(found, is_retriable, "{code}");
             let is_duplicate = code == ErrorCode::DUPLICATE_BROKER_REGISTRATION;
             assert_eq!(refused(BrokerId(9), code).is_busy(), is_duplicate, "{code}");

@@ -6,7 +6,6 @@ use std::fmt::Display;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::types::{BrokerId, TopicPartition};
-use truemirror_wire::reason_text;
 
 /// Why a takeover failed. Every partition is back with its real brokers, or `Takeover::heal`
 /// returns it to them.
@@ -15,9 +14,20 @@ pub enum TakeoverError {
     /// A retry may succeed.
     #[error("{0}")]
     Retriable(String),
+    /// Another process has registered this broker id. A retry may succeed.
+    #[error("{}", busy_reason(*.0))]
+    Busy(BrokerId),
     /// An operator must act.
     #[error("{0}")]
     Refused(String),
+}
+
+fn busy_reason(id: BrokerId) -> Reason {
+    let facts = format!(
+        "broker {id} (destination.takeover.broker_id) is registered: another truemirror process \
+         works as this broker, or has ended a moment ago"
+    );
+    Reason::new(Code::BrokerIdBusy, facts)
 }
 
 impl TakeoverError {
@@ -31,20 +41,9 @@ impl TakeoverError {
         Self::Retriable(format!("{partition}: {reason}"))
     }
 
-    /// The error for a broker id that another process has registered.
-    pub(super) fn busy(id: BrokerId) -> Self {
-        let facts = format!(
-            "broker {id} (destination.takeover.broker_id) is registered: another truemirror \
-             process works as this broker, or has ended a moment ago"
-        );
-        // This enum is part of the released API and cannot change, so the reason code is encoded in
-        // the message.
-        Self::Retriable(reason_text::encode(&Reason::new(Code::BrokerIdBusy, facts)))
-    }
-
     /// True if another process has the broker id.
     pub fn is_busy(&self) -> bool {
-        matches!(self, Self::Retriable(text) if reason_text::decode(text).is(Code::BrokerIdBusy))
+        matches!(self, Self::Busy(_))
     }
 
     /// The error for a partition that keeps truemirror among its replicas until `broker` is in

@@ -272,9 +272,7 @@ impl WatermarkWatch {
             }
             // The permission is missing, so the swap was denied too.
             Err(TakeoverError::Refused(_)) => self.to_restore.clear(),
-            Err(TakeoverError::Retriable(error)) => {
-                debug!(error, "cannot restore the replica order, retrying");
-            }
+            Err(error) => debug!(%error, "cannot restore the replica order, retrying"),
         }
     }
 

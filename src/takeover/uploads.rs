@@ -83,7 +83,7 @@ pub(super) async fn check_replica(
     let refused = |cause: TruncationBlocker| {
         TakeoverError::Refused(format!(
             "{partition} has tiered storage and cannot be truncated at offset {from}: {cause}; set \
-             on_divergence = \"recreate\", then run truemirror recover"
+             on_divergence = \"recreate\""
         ))
     };
     match tiering {

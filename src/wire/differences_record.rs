@@ -2,8 +2,10 @@
 //! such as a lagging log or a missing consumer offset. Readiness checks fall back on it when a
 //! cluster is unreachable. This file only converts between the domain type and its fields.
 
+use super::reason_text;
 use std::sync::Arc;
 
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::differences::{
     DifferenceKind, NotedDifference, NotedDifferences, Subject,
 };
@@ -72,7 +74,7 @@ impl DifferencesFields {
                 name: subject.name.clone(),
                 is_lasting: noted.is_lasting,
                 noted_ms: noted.noted_ms,
-                detail: noted.detail.as_str().into(),
+                detail: reason_text::encode(&noted.detail).into(),
             })
         });
         Self {
@@ -91,10 +93,15 @@ impl DifferencesFields {
                 topic: fields.topic,
                 name: fields.name,
             };
+            // Any other detail can begin with a value in brackets, which is no code.
+            let detail = match kind {
+                DifferenceKind::TopicFailed => reason_text::decode(&fields.detail),
+                _ => Reason::without_code(&*fields.detail),
+            };
             let noted = NotedDifference {
                 is_lasting: fields.is_lasting,
                 noted_ms: fields.noted_ms,
-                detail: fields.detail.to_string(),
+                detail,
             };
             Some((subject, noted))
         });
@@ -113,7 +120,7 @@ pub(crate) fn example() -> NotedDifferences {
         let noted = NotedDifference {
             is_lasting: number != 7,
             noted_ms: number.into(),
-            detail: "words".to_owned(),
+            detail: Reason::without_code("words"),
         };
         (subject, noted)
     };

@@ -24,7 +24,7 @@ pub mod join;
 pub mod member_page;
 pub mod mirror_rpc;
 pub mod paths;
-pub mod reason_text;
+mod reason_text;
 pub mod recode;
 pub mod records;
 pub mod rescue_record;

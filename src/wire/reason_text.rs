@@ -1,220 +1,105 @@
-//! Converts a `Reason`, the structured explanation of why a partition has failed or is waiting, to
-//! the text that is stored and sent between processes, and back.
+//! The text in which a `Reason` is stored and sent between processes. No other module reads it.
 //!
-//! The state records, requests and types of released versions have only a string for it. So the
-//! text begins with the reason's code, as in `[gap] the source removed ...`, and processes of older
-//! versions pass it on unchanged. During a repair, the code of the repair is followed by the code
-//! of its cause: `[truncating] [destination-ahead] ...`. Version 0.2.0 and earlier wrote no code,
-//! so it is inferred from their wording.
+//! The text begins with the reason's code, as in `[gap] the source removed ...`. During a repair,
+//! the code of the repair is followed by the code of its cause, as in
+//! `[truncating] [destination-ahead] ...`. The facts, the remedy for a divergence and the blocker of
+//! the repair follow. Fixed phrases introduce the last two, and operators never see those phrases.
 
-use truemirror_domain::reasons::{BlockedRepair, Code, Label, Reason, ReasonCodec};
-use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::state_topic::values::PartitionValue;
+use std::sync::Arc;
 
-/// [`encode`] and [`decode`] as a value, to pass to the code in `domain` that reads or writes a
-/// stored reason.
-pub const CODEC: ReasonCodec = ReasonCodec { encode, decode };
+use truemirror_domain::old_records;
+use truemirror_domain::reasons::{BlockedRepair, Code, DivergenceRemedy, Label, Reason};
+use truemirror_domain::state_topic::values::Divergence;
 
-/// The stored phrase that introduces what is blocking a repair, while truemirror keeps retrying it.
+use super::bounded::{DecodeError, Reader, Writer};
+#[cfg(test)]
+use super::schema::Seed;
+use super::schema::{Field, Layout};
+
+/// The command `recover` follows this phrase.
+const MANUAL: &str = "; do not delete the destination topic by hand, it can have records that the \
+                      source lacks: set on_divergence = \"recreate\" or \"truncate\", which save \
+                      them first unless rescue = false, or remove the cause and run ";
+const RECREATE: &str =
+    "; the destination topic is to be deleted and mirrored again (on_divergence = \"recreate\")";
+const TRUNCATE: &str =
+    "; the records that only the destination has are to be removed (on_divergence = \"truncate\")";
+
 const WAITS: &str = "; truemirror waits at an obstacle: ";
+const GIVEN_UP: &str = ", which cannot be done: ";
 
-/// How each remedy (the advice at the end of a message) for a diverged topic begins. Only earlier
-/// versions wrote the last one.
-const REMEDIES: [&str; 4] = [
-    "; do not delete the destination topic by hand",
-    "; the destination topic is to be deleted",
-    "; the records that only the destination has are to be removed",
-    "; delete the destination topic, then run",
-];
-
-/// For a text without a code, the first row whose phrase it contains gives the code. These phrases
-/// are in stored records, so they must stay even when a message changes.
-const PHRASES_BY_CODE: &[(Code, &str)] = &[
-    (Code::RecordsMissing, "acknowledges this"),
-    (Code::OldFormat, "mirrors format 2"),
-    (Code::RepairWaits, "waits at an obstacle"),
-    (Code::RepairGivenUp, "which cannot be done"),
-    (Code::Recreating, "is to be deleted and mirrored again"),
-    (Code::Truncating, "are to be removed"),
-    (Code::AwaitsRepair, "being deleted and created anew"),
-    (
-        Code::AwaitsRepair,
-        "removes records that only the destination topic has",
-    ),
-    (
-        Code::RecordsDiffer,
-        "source and destination differ at offset",
-    ),
-    (Code::ForeignWriter, "changed by another writer"),
-    (
-        Code::CopyRecordsDeleted,
-        "records were deleted on the destination",
-    ),
-    (Code::DestinationAhead, "the destination is ahead"),
-    (Code::SourceLogReplaced, "the source's log was replaced"),
-    (Code::SourceLogReplaced, "was replaced or lost its tail"),
-    (
-        Code::VerificationFailed,
-        "is not equal to the source at offset",
-    ),
-    (Code::Incomparable, "cannot be compared"),
-    (Code::OpenTransaction, "holds an open transaction"),
-    (Code::Gap, "the source removed offsets"),
-    (Code::MissedDeletions, "some may have been missed"),
-    (Code::PrefixLimit, "mirror.fill.prefix_limit allows"),
-    (Code::ControlRecordsDenied, "needs a control batch"),
-    (Code::FetchRefused, "the source refuses Fetch"),
-    (Code::BatchRefused, "the destination refuses the batch"),
-    (Code::BatchTooLarge, "max.message.bytes is"),
-    (Code::TopicRequestRefused, "CreateTopics"),
-    (Code::TopicRequestRefused, "CreatePartitions"),
-    (Code::TopicRequestRefused, "AlterConfigs"),
-    (Code::TopicRequestRefused, "DescribeConfigs"),
-    (Code::ConfigsNotHeld, "are not in force after"),
-    (
-        Code::ControlRecordsUnsupported,
-        "does not support WriteTxnMarkers",
-    ),
-    (Code::CorruptBatch, "there is no whole batch"),
-    (Code::RecodeFailed, "must encode a batch again"),
-    (Code::SourceDamaged, "names the unknown codec"),
-    (Code::SourceDamaged, "is the source log damaged"),
-    (Code::SourceTopicDeleted, "the source topic was deleted"),
-    (
-        Code::SourceTopicRecreated,
-        "deleted and created again on the source",
-    ),
-    (
-        Code::DestinationTopicReplaced,
-        "the destination topic was deleted",
-    ),
-    (
-        Code::DestinationTopicReplaced,
-        "deleted and created again on the destination",
-    ),
-    (Code::TooManyPartitions, "partitions, the source's has"),
-    (Code::OtherSourceCluster, "the source is cluster"),
-    (Code::MirrorLoop, "mirror loop"),
-    (Code::MirroredElsewhere, "mirrors this topic; exclude it"),
-    (Code::StoppedElsewhere, "has stopped this topic"),
-    (Code::CleanerStuck, "which is stuck"),
-    (
-        Code::ReplicaHasFillers,
-        "is not in sync and can have fillers",
-    ),
-    (
-        Code::GapNotRemoved,
-        "cannot remove the empty records of a gap",
-    ),
-    (
-        Code::TakeoverFailed,
-        "cannot lead the partition as a broker",
-    ),
-    (Code::SlowGap, "this gap takes control records"),
-    (Code::SlowHoles, "control records fill the holes"),
-    (Code::TopicPaused, "is paused; resume it first"),
-    (Code::TopicStopped, "was stopped by another command"),
-    (
-        Code::BrokerIdBusy,
-        "another truemirror process works as this broker",
-    ),
-];
-
-/// Phrases that stored reasons must keep for older versions, each with the words that operators see
-/// instead.
-pub const REWORDINGS: [(&str, &str); 8] = [
-    (", which cannot be done: ", ", but this needs an operator: "),
-    (WAITS, "; the repair is waiting: "),
-    (
-        "the destination topic is to be deleted and mirrored again",
-        "the repair recreates the destination topic",
-    ),
-    (
-        "the records that only the destination has are to be removed",
-        "the repair truncates the destination topic",
-    ),
-    (
-        "by hand, it can have records that the source lacks",
-        "manually, because it may have records that are missing on the source",
-    ),
-    ("deleted and created anew", "recreated"),
-    ("the source refuses Fetch", "the source rejects Fetch"),
-    (
-        "the destination refuses the batch",
-        "the destination rejects the batch",
-    ),
-];
-
-/// Returns a stored reason, or its message, in the words that operators see. The result must never
-/// be stored.
-pub fn reword(text: &str) -> String {
-    REWORDINGS
-        .iter()
-        .fold(text.to_owned(), |text, (stored, shown)| {
-            text.replace(stored, shown)
-        })
-}
-
-pub fn encode(reason: &Reason) -> String {
-    let mut text = String::new();
-    for label in reason.label.iter().chain(&reason.cause) {
-        if !matches!(label, Label::Inferred(_)) {
-            text.extend(["[", label.name(), "] "]);
-        }
+impl Field for Option<Arc<Reason>> {
+    fn encode(&self, layout: Layout, w: &mut Writer) {
+        w.put_nullable_string(layout.flexible, self.as_deref().map(encode).as_deref());
     }
-    text + &reason.message()
+
+    fn decode(layout: Layout, r: &mut Reader) -> Result<Self, DecodeError> {
+        let text = r.nullable_string(layout.flexible)?;
+        Ok(text.map(|text| Arc::new(decode(&text))))
+    }
+
+    #[cfg(test)]
+    fn sample(layout: Layout, seed: &mut Seed) -> Self {
+        let facts = Option::<Arc<str>>::sample(layout, seed)?;
+        Some(Arc::new(Reason::without_code(&*facts)))
+    }
 }
 
-/// Parses a stored reason. The text has no separator between the facts and the remedy, so only the
-/// parts that change during a repair are split off: the remedy for a diverged topic, and what is
-/// blocking the repair. Everything else counts as facts.
-pub fn decode(text: &str) -> Reason {
+pub(crate) fn encode(reason: &Reason) -> String {
+    let mut text = String::new();
+    for label in reason.labels() {
+        text.extend(["[", label.name(), "] "]);
+    }
+    text.push_str(&reason.facts);
+
+    match &reason.remedy {
+        Some(DivergenceRemedy::Manual { recover }) => text.extend([MANUAL, recover]),
+        Some(DivergenceRemedy::Recreate) => text.push_str(RECREATE),
+        Some(DivergenceRemedy::Truncate) => text.push_str(TRUNCATE),
+        None => {}
+    }
+    match reason.blocker.as_deref() {
+        Some(BlockedRepair::Waits(blocker)) => text.extend([WAITS, blocker]),
+        Some(BlockedRepair::GivenUp(blocker)) => text.extend([GIVEN_UP, blocker]),
+        None => {}
+    }
+    text
+}
+
+pub(crate) fn decode(text: &str) -> Reason {
     let (names, message) = split_code_names(text);
-    let (label, cause) = match names.as_slice() {
-        [] => (infer_code(message).map(Label::Inferred), None),
-        [only] => (Some(label_of(only)), None),
-        [first, .., last] => (Some(label_of(first)), Some(label_of(last))),
-    };
+    match names.as_slice() {
+        [] => decode_message(None, message),
+        [only] => decode_message(Some(label_of(only)), message),
+        [first, .., last] => Reason {
+            cause: Some(label_of(last)),
+            ..decode_message(Some(label_of(first)), message)
+        },
+    }
+}
 
-    let (message, blocker) = match message.split_once(WAITS) {
-        Some((message, blocker)) => (message, Some(BlockedRepair::Waits(blocker.to_owned()))),
-        None => (message, None),
-    };
+/// Decodes the reason in the state record of a FAILED partition. This version stores each of them
+/// with a code, so a text without one is an old record.
+pub(crate) fn decode_failure(text: &str, divergence: Option<Divergence>) -> Reason {
+    let reason = decode(text);
+    if reason.label.is_some() {
+        return reason;
+    }
+
+    let label = old_records::failure_code(text, divergence).map(Label::Known);
+    old_records::without_advice_to_delete(decode_message(label, text), divergence)
+}
+
+fn decode_message(label: Option<Label>, message: &str) -> Reason {
+    let (message, blocker) = split_blocker(label.as_ref(), message);
     let (facts, remedy) = split_remedy(message);
-
     Reason {
         label,
-        cause,
+        cause: None,
         facts: facts.to_owned(),
-        remedy: remedy.map(str::to_owned),
+        remedy,
         blocker: blocker.map(Box::new),
     }
-}
-
-/// Returns the name of the code that [`decode`] will find once this reason is stored. The log uses
-/// it, so that it shows the same code as `truemirror describe`.
-pub fn code_name(reason: &Reason) -> Option<&str> {
-    reason
-        .code_name()
-        .or_else(|| infer_code(&reason.message()).map(Code::name))
-}
-
-/// True if the operator may resolve the failure with this stored reason by deleting the destination
-/// topic (`Rules::may_need_new_copy`). For a text without a code, it is true if the text asks to
-/// run `truemirror recover`.
-pub fn may_need_new_copy(text: &str) -> bool {
-    match decode(text).label {
-        Some(Label::Known(code)) => code.rules().may_need_new_copy,
-        Some(Label::Later(_)) => false,
-        Some(Label::Inferred(_)) | None => text.contains("truemirror recover"),
-    }
-}
-
-/// True for a partition whose repair waits for an operator.
-pub fn is_repair_given_up(value: &PartitionValue) -> bool {
-    let reason = value.error_message.as_deref();
-    value.state == PartitionState::Failed
-        && reason.is_some_and(|text| decode(text).is(Code::RepairGivenUp))
 }
 
 /// Splits a text into the bracketed code names at its start, and the message after them.
@@ -235,27 +120,34 @@ fn split_code_names(mut text: &str) -> (Vec<&str>, &str) {
 fn label_of(name: &str) -> Label {
     match Code::from_name(name) {
         Some(code) => Label::Known(code),
-        None => Label::Later(name.to_owned()),
+        None => Label::Later(name.into()),
     }
 }
 
-fn infer_code(message: &str) -> Option<Code> {
-    let row = PHRASES_BY_CODE
-        .iter()
-        .find(|(_, words)| message.contains(words));
-    row.map(|(code, _)| *code)
+/// The facts can quote a Kafka record that contains the phrase of a blocker. So only the codes of a
+/// blocked repair have one, and the last phrase counts.
+fn split_blocker<'m>(label: Option<&Label>, message: &'m str) -> (&'m str, Option<BlockedRepair>) {
+    let (phrase, blocked): (_, fn(String) -> _) = match label {
+        Some(Label::Known(Code::RepairWaits)) => (WAITS, BlockedRepair::Waits),
+        Some(Label::Known(Code::RepairGivenUp)) => (GIVEN_UP, BlockedRepair::GivenUp),
+        _ => return (message, None),
+    };
+    match message.rsplit_once(phrase) {
+        Some((before, blocker)) => (before, Some(blocked(blocker.to_owned()))),
+        None => (message, None),
+    }
 }
 
-/// Splits a message into the facts and the remedy. The facts can quote a Kafka record that contains
-/// the same words, so the last match counts.
-fn split_remedy(message: &str) -> (&str, Option<&str>) {
-    let starts = REMEDIES.iter().filter_map(|words| message.rfind(words));
-    match starts
-        .max()
-        .and_then(|start| message.split_at_checked(start))
-    {
-        Some((facts, remedy)) => (facts, remedy.strip_prefix("; ")),
-        None => (message, None),
+fn split_remedy(message: &str) -> (&str, Option<DivergenceRemedy>) {
+    if let Some(facts) = message.strip_suffix(RECREATE) {
+        (facts, Some(DivergenceRemedy::Recreate))
+    } else if let Some(facts) = message.strip_suffix(TRUNCATE) {
+        (facts, Some(DivergenceRemedy::Truncate))
+    } else if let Some((facts, recover)) = message.rsplit_once(MANUAL) {
+        let recover = recover.to_owned();
+        (facts, Some(DivergenceRemedy::Manual { recover }))
+    } else {
+        (message, None)
     }
 }
 
@@ -263,10 +155,16 @@ fn split_remedy(message: &str) -> (&str, Option<&str>) {
 mod tests {
     use truemirror_domain::failback::recreate::OnDivergence::{self, Fail, Recreate, Truncate};
     use truemirror_domain::failback::recreate::{PresentRepair, Repair};
-    use truemirror_domain::state_topic::values::Divergence;
     use truemirror_domain::types::TopicId;
 
     use super::*;
+
+    fn diverged_at(offset: i64) -> Option<Divergence> {
+        Some(Divergence {
+            destination_topic_id: TopicId([1; 16]),
+            offset,
+        })
+    }
 
     /// Returns the reason that replaces the stored `text`, given the current policy and the state
     /// of the repair.
@@ -277,45 +175,45 @@ mod tests {
             policy,
             repair,
         };
-        let divergence = Divergence {
-            destination_topic_id: TopicId([1; 16]),
-            offset,
-        };
-        present.reason(decode(text), Some(divergence))
+        let divergence = diverged_at(offset);
+        present.reason(decode_failure(text, divergence), divergence)
     }
 
     #[test]
     fn updating_a_failure_reason_replaces_its_advice_and_what_blocks_the_repair() {
-        let reason =
-            |text: &str, offset, policy, repair| present(text, offset, policy, repair).message();
-        let plain = format!("differs; {}", Recreate.remedy());
-        let released = "differs; delete the destination topic, then run truemirror recover \
-                        --mirror m --topics t";
-        assert_eq!(reason(released, 5, Recreate, Repair::Unhindered), plain);
+        let stored =
+            |text: &str, offset, policy, repair| encode(&present(text, offset, policy, repair));
+        let message = "differs; the destination topic is to be deleted and mirrored again \
+                       (on_divergence = \"recreate\")";
+        let plain = format!("[recreating] {message}");
+        let oldest = "differs; delete the destination topic, then run truemirror recover \
+                      --mirror m --topics t";
+        assert_eq!(stored(oldest, 5, Recreate, Repair::Unhindered), plain);
 
-        let waits = reason(&plain, 5, Recreate, Repair::Waits("a"));
+        let waits = stored(&plain, 5, Recreate, Repair::Waits("a"));
         assert_eq!(
             waits,
-            format!("{plain}; truemirror waits at an obstacle: a")
+            format!("[repair-waits] {message}; truemirror waits at an obstacle: a")
         );
         assert_eq!(
-            reason(
-                &waits,
-                5,
-                Recreate,
-                Repair::GivenUp("run truemirror recover")
-            ),
-            format!("{plain}, which cannot be done: run truemirror recover --mirror m --topics t")
+            stored(&waits, 5, Recreate, Repair::GivenUp("b")),
+            format!("[repair-given-up] {message}, which cannot be done: b")
         );
 
         for policy in [Fail, Recreate, Truncate] {
-            let other = reason(&waits, 5, policy, Repair::Unhindered);
-            assert_eq!(reason(&other, 5, Recreate, Repair::Unhindered), plain);
+            let other = stored(&waits, 5, policy, Repair::Unhindered);
+            assert_eq!(stored(&other, 5, Recreate, Repair::Unhindered), plain);
         }
 
-        let aside = reason("aside", -1, Recreate, Repair::Waits("a"));
-        assert_eq!(aside, "aside; truemirror waits at an obstacle: a");
-        assert_eq!(reason(&aside, -1, Recreate, Repair::Unhindered), "aside");
+        let aside = stored("aside", -1, Recreate, Repair::Waits("a"));
+        assert_eq!(
+            aside,
+            "[repair-waits] [awaits-repair] aside; truemirror waits at an obstacle: a"
+        );
+        assert_eq!(
+            stored(&aside, -1, Recreate, Repair::Unhindered),
+            "[awaits-repair] aside"
+        );
     }
 
     #[test]
@@ -342,19 +240,21 @@ mod tests {
     /// Otherwise the stored reason would always look out of date, and be written again and again.
     #[test]
     fn a_failure_reason_stays_the_same_when_it_is_stored_and_updated_a_second_time() {
+        let quoting = format!("[records-differ] value \"{WAITS}{GIVEN_UP}{MANUAL}{RECREATE}\"");
         for first in [
             "[destination-ahead] x",
             "[of-a-later-version] x",
             "the destination is ahead",
             "x",
+            &quoting,
         ] {
             for policy in [Fail, Recreate, Truncate] {
-                for repair in [Repair::Unhindered, Repair::Waits("run truemirror recover")] {
+                for repair in [Repair::Unhindered, Repair::Waits("a"), Repair::GivenUp("b")] {
                     for offset in [-1, 5] {
-                        let text = encode(&present(first, offset, policy, repair));
-                        let again = present(&text, offset, policy, repair);
-                        assert_eq!(again, decode(&text));
-                        assert_eq!(encode(&again), text);
+                        let reason = present(first, offset, policy, repair);
+                        let text = encode(&reason);
+                        assert_eq!(decode(&text), reason);
+                        assert_eq!(present(&text, offset, policy, repair), reason);
                     }
                 }
             }
@@ -369,10 +269,16 @@ mod tests {
             let text = encode(&reason);
 
             assert_eq!(text, format!("[{}] {facts}", code.name()));
-            assert_eq!(decode(&text), reason);
+            assert_eq!(decode_failure(&text, None), reason);
         }
-        assert!(!may_need_new_copy("[batch-refused] truemirror recover"));
-        assert!(may_need_new_copy("[gap] other words"));
+    }
+
+    #[test]
+    fn only_a_stored_failure_gets_a_code_from_its_wording() {
+        let text = "waiting for DescribeConfigs";
+
+        assert_eq!(decode(text), Reason::without_code(text));
+        assert!(decode_failure(text, None).is(Code::TopicRequestRefused));
     }
 
     #[test]
@@ -389,7 +295,7 @@ mod tests {
                 false,
             ),
             ("the source refuses Fetch", Some("fetch-refused"), false),
-            ("[::1] does not answer", None, false),
+            ("[::1] does not answer", None, true),
             (
                 "[of-a-later-version] mirror loop",
                 Some("of-a-later-version"),
@@ -401,11 +307,12 @@ mod tests {
                 false,
             ),
         ] {
-            let reason = decode(text);
+            let reason = decode_failure(text, None);
 
             assert_eq!(reason.code_name(), name);
-            assert_eq!(may_need_new_copy(text), needs_new_copy);
-            assert_eq!(encode(&reason), text);
+            assert_eq!(reason.may_need_new_copy(), needs_new_copy);
+            assert!(encode(&reason).ends_with(text), "{text}");
+            assert_eq!(decode(&encode(&reason)), reason);
         }
     }
 }

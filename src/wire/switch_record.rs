@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 
 use super::schema::wire_struct;
@@ -39,7 +40,7 @@ wire_struct! {
         /// The milliseconds that each step has taken, by the same index.
         took_ms: Vec<i64> [0..],
         /// Why the step is waiting, or why the switch was aborted.
-        reason: Option<Arc<str>> [0..],
+        reason: Option<Arc<Reason>> [0..],
         /// Warnings to show to the operator when the switch ends.
         warnings: Vec<Arc<str>> [0..],
         /// The source has partitions that are not mirrored yet.

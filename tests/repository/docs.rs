@@ -506,7 +506,11 @@ fn without_numbers(text: &str) -> String {
 fn every_documented_failure_reason_exists_in_the_source_code() {
     let mut sources = files("src", &[".rs"]);
     // These files name every code, whether or not a reason has it.
-    sources.retain(|name| !name.ends_with("reasons/code.rs") && !name.ends_with("reason_text.rs"));
+    sources.retain(|name| {
+        !name.ends_with("reasons/code.rs")
+            && !name.ends_with("reason_text.rs")
+            && !name.contains("/old_records/")
+    });
     let source: String = sources.iter().map(|name| read(name)).collect();
     // Joins string literals that continue on the next line.
     let joined = Regex::new(r"\\\n\s*").unwrap().replace_all(&source, "");

@@ -250,7 +250,7 @@ async fn wait_for_state(
         let topics = response.mirrors.iter().flat_map(|mirror| &mirror.topics);
         for partition in topics.flat_map(|topic| &topic.partitions) {
             if *partition.state_value == *PartitionState::Failed.name() {
-                let message = partition.error_message.as_deref().unwrap_or_default();
+                let message = partition.reason.clone().unwrap_or_default();
                 return Err(StepError(format!("the partition is FAILED: {message}")));
             }
             if *partition.state_value == *state.name()

@@ -321,8 +321,8 @@ fn known_removal_lines(
         format!("{name}: truemirror {will} {effect}"),
         format!("  {}", topic.reason),
     ];
-    // `reason` speaks of "the source" and "the destination". It cannot contain the cluster names,
-    // because older versions parse its text, so they get a line of their own.
+    // `reason` speaks of "the source" and "the destination". The names of these clusters get a
+    // line of their own.
     if names != UNNAMED_CLUSTERS {
         lines.push(format!(
             "  (the source is {} and the destination is {cluster})",

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use crate::reasons::Reason;
 use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
 /// How long requests may still arrive from a process that has exited or lost its partitions.
@@ -156,8 +157,8 @@ pub enum Comparison {
     Equal,
     /// They differ.
     Differs {
-        /// A description of the difference and its position.
-        reason: String,
+        /// The difference and its position.
+        reason: Reason,
         /// The first offset that differs, if recreating the destination topic would help.
         offset: Option<i64>,
     },
@@ -180,7 +181,7 @@ pub enum AppendFailure {
         found: i64,
     },
     /// The broker never accepts this batch as it is.
-    #[error("destination refuses the batch at offset {offset} with error code {code}")]
+    #[error("destination rejects the batch at offset {offset} with error code {code}")]
     Refused {
         /// First offset of the batch.
         offset: i64,
@@ -204,8 +205,8 @@ pub enum AppendFailure {
     /// Source and destination hold different records.
     #[error("{reason}")]
     Differs {
-        /// A description of the difference and its position.
-        reason: String,
+        /// The difference and its position.
+        reason: Box<Reason>,
         /// The first offset that differs, if recreating the destination topic would help.
         offset: Option<i64>,
     },

@@ -670,6 +670,7 @@ impl AppendMachine {
         match comparison {
             Comparison::Equal => self.become_ready(entry, end),
             Comparison::Differs { reason, offset } => {
+                let reason = Box::new(reason);
                 self.fail(AppendFailure::Differs { reason, offset })
             }
             Comparison::Unavailable => self.pause(),

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::difference::{ClusterComparison, ClusterDifference};
+use crate::reasons::Reason;
 use crate::state_topic::differences::{
     Area, DifferenceKind, NOTED_OF_KIND, NotedDifference, NotedDifferences, Subject,
 };
@@ -150,7 +151,16 @@ fn entry(
     noted: &NotedDifferences,
     now: ComparisonTime,
 ) -> NotedDifference {
-    let detail: String = difference.detail.chars().take(DETAIL_LENGTH).collect();
+    let detail = Reason {
+        facts: difference
+            .detail
+            .facts
+            .chars()
+            .take(DETAIL_LENGTH)
+            .collect(),
+        ..difference.detail.clone()
+    };
+
     // Other processes cannot see the error of a sync job that runs in this process, so the note is
     // rewritten whenever the error text changes.
     let is_current = |old: &NotedDifference| {

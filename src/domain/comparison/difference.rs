@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::reasons::Reason;
 use crate::state_topic::differences::{Area, DifferenceKind, NotedDifferences, Subject};
 use crate::status::JobName;
 use crate::types::TopicPartition;
@@ -17,8 +18,8 @@ use crate::types::TopicPartition;
 pub struct ClusterDifference {
     pub subject: Subject,
     pub partition: Option<i32>,
-    /// The values on both clusters, in words.
-    pub detail: String,
+    /// The values on both clusters, in words. Only a failed topic has a code.
+    pub detail: Reason,
     /// Set for an offset that is expected to catch up with its source.
     pub progress: Option<Progress>,
     /// The offsets that only one log has, or that a group would skip.
@@ -40,7 +41,7 @@ impl ClusterDifference {
         kind: DifferenceKind,
         topic: Option<&Arc<str>>,
         name: &str,
-        detail: String,
+        detail: impl Into<Reason>,
     ) -> Self {
         Self {
             subject: Subject {
@@ -49,7 +50,7 @@ impl ClusterDifference {
                 name: Some(name.into()),
             },
             partition: None,
-            detail,
+            detail: detail.into(),
             progress: None,
             offsets: None,
             has_known_cause: false,
@@ -68,7 +69,7 @@ impl ClusterDifference {
                 name: None,
             },
             partition: Some(name.partition),
-            detail,
+            detail: detail.into(),
             progress: None,
             offsets: None,
             has_known_cause: false,
@@ -185,7 +186,7 @@ impl ClusterComparison {
                 .is_some_and(|noted| noted.is_lasting);
             if is_lasting || difference.has_known_cause {
                 reported.entry(&difference.subject).or_insert(Reported {
-                    detail: &difference.detail,
+                    detail: &difference.detail.facts,
                     is_lasting,
                     last_known_ms: None,
                 });
@@ -197,7 +198,7 @@ impl ClusterComparison {
             .filter(|(subject, _)| self.cannot_verify(subject))
         {
             reported.entry(subject).or_insert(Reported {
-                detail: &noted.detail,
+                detail: &noted.detail.facts,
                 is_lasting: noted.is_lasting,
                 last_known_ms: Some(noted.noted_ms),
             });

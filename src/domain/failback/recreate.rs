@@ -24,7 +24,7 @@
 //! A truncation uses the same mark. The topic keeps its id. When the records are removed, the
 //! coordinator removes the mark, and all owners compare both logs again.
 
-use crate::reasons::{BlockedRepair, Code, Reason, with_command};
+use crate::reasons::{BlockedRepair, Code, DivergenceRemedy, Reason, recover_command};
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::{Divergence, PartitionValue};
 use crate::types::TopicId;
@@ -46,31 +46,24 @@ pub enum OnDivergence {
 impl OnDivergence {
     /// Adds this policy's remedy to the reason for a `difference`. If the policy repairs topics, it
     /// also sets the reason code of that repair.
-    pub(crate) fn explain(self, difference: Reason) -> Reason {
-        let reason = difference.with_remedy(self.remedy());
-        match self {
-            Self::Fail => reason,
-            Self::Recreate => reason.under_repair(Code::Recreating),
-            Self::Truncate => reason.under_repair(Code::Truncating),
-        }
-    }
-
-    /// The remedy that is shown at the end of a FAILED partition's reason.
-    pub const fn remedy(self) -> &'static str {
-        match self {
+    pub(crate) fn explain(self, difference: Reason, mirror: &str, topic: &str) -> Reason {
+        let (remedy, reason) = match self {
             Self::Fail => {
-                "do not delete the destination topic by hand, it can have records that the source \
-                 lacks: set on_divergence = \"recreate\" or \"truncate\", which save them first \
-                 unless rescue = false, or remove the cause and run truemirror recover"
+                let recover = recover_command(mirror, topic);
+                (DivergenceRemedy::Manual { recover }, difference)
             }
-            Self::Recreate => {
-                "the destination topic is to be deleted and mirrored again (on_divergence = \
-                 \"recreate\")"
-            }
-            Self::Truncate => {
-                "the records that only the destination has are to be removed (on_divergence = \
-                 \"truncate\")"
-            }
+            Self::Recreate => (
+                DivergenceRemedy::Recreate,
+                difference.under_repair(Code::Recreating),
+            ),
+            Self::Truncate => (
+                DivergenceRemedy::Truncate,
+                difference.under_repair(Code::Truncating),
+            ),
+        };
+        Reason {
+            remedy: Some(remedy),
+            ..reason
         }
     }
 }
@@ -104,24 +97,15 @@ impl PresentRepair<'_> {
         // A partition that failed only because another partition of the topic differs has a
         // negative offset. It gets no remedy of its own.
         if divergence.is_some_and(|divergence| divergence.offset >= 0) {
-            let difference = Reason {
-                remedy: None,
-                ..reason
-            };
-            reason = self
-                .policy
-                .explain(difference)
-                .with_command(self.mirror, self.topic);
+            reason = self.policy.explain(reason, self.mirror, self.topic);
         }
 
-        let complete = |blocker| with_command(blocker, self.mirror, self.topic);
         let (code, blocker) = match self.repair {
             Repair::Unhindered => return reason,
-            Repair::Waits(blocker) => (Code::RepairWaits, BlockedRepair::Waits(complete(blocker))),
-            Repair::GivenUp(blocker) => (
-                Code::RepairGivenUp,
-                BlockedRepair::GivenUp(complete(blocker)),
-            ),
+            Repair::Waits(blocker) => (Code::RepairWaits, BlockedRepair::Waits(blocker.into())),
+            Repair::GivenUp(blocker) => {
+                (Code::RepairGivenUp, BlockedRepair::GivenUp(blocker.into()))
+            }
         };
         Reason {
             blocker: Some(Box::new(blocker)),

@@ -23,7 +23,7 @@ pub struct DivergenceFacts {
 /// Returns the message for a repair that nobody has approved, and that would remove this many
 /// `records` from the standby. It names the possible causes, because only an operator can tell
 /// which cluster is right.
-pub fn no_permit(records: u64, clusters: BySide<&str>) -> String {
+pub fn no_permit(records: u64, clusters: BySide<&str>, recover: &str) -> String {
     let BySide {
         source,
         destination,
@@ -33,7 +33,7 @@ pub fn no_permit(records: u64, clusters: BySide<&str>) -> String {
         "{destination} has {records} record{plural} that {source} does not have, and no failover \
          or operator has approved their removal. A producer may have written to {destination} by \
          mistake or after a switch, or {source} may have lost the end of its log. To review the \
-         records and approve the repair, run truemirror recover"
+         records and approve the repair, run {recover}"
     )
 }
 
@@ -71,31 +71,28 @@ impl DivergenceFacts {
 
 impl RepairGuard {
     /// The cause, and the command that lets the repair continue.
-    pub fn words(self) -> String {
+    pub fn words(self, recover: &str) -> String {
         let cause = match self {
             Self::Written => "clients are writing to the destination topic",
             Self::WrittenAgain => {
                 "a client has written to the destination topic again since its last repair"
             }
             Self::NoCommand => {
-                return "no command has made the destination the standby of this topic, so the \
+                return format!(
+                    "no command has made the destination the standby of this topic, so the \
                         topic stays. If its clients use the destination, run truemirror failover \
-                        for it; else move its producers to the source, then run truemirror \
-                        recover"
-                    .to_owned();
+                        for it; else move its producers to the source, then run {recover}"
+                );
             }
             Self::Original(offsets) => {
                 return format!(
                     "the destination topic is the original, and its copy was stopped with \
                      {offsets} offsets of the first copy missing. The topic stays; to give it up \
-                     for the incomplete copy, run truemirror recover"
+                     for the incomplete copy, run {recover}"
                 );
             }
         };
-        format!(
-            "{cause}. The topic stays; move its producers to the source, then run truemirror \
-             recover"
-        )
+        format!("{cause}. The topic stays; move its producers to the source, then run {recover}")
     }
 }
 

@@ -85,7 +85,7 @@ impl RecordedFailure {
     /// Converts a `failure` to what is stored. If the policy repairs topics, an open transaction
     /// counts as a divergence, so that a repair begins. The repair waits for the transaction to
     /// end, and then compares both logs again.
-    pub fn of(failure: &AlignFailure, policy: OnDivergence) -> Self {
+    pub fn of(failure: &AlignFailure, policy: OnDivergence, recover: &str) -> Self {
         match *failure {
             AlignFailure::Undecided { last_stable_offset } if policy != OnDivergence::Fail => {
                 Self {
@@ -100,7 +100,7 @@ impl RecordedFailure {
                 }
             }
             _ => Self {
-                reason: failure.reason(),
+                reason: failure.reason(recover),
                 diverged_at: failure.diverged_at(),
             },
         }
@@ -140,7 +140,7 @@ mod tests {
             let RecordedFailure {
                 reason,
                 diverged_at,
-            } = RecordedFailure::of(&undecided, policy);
+            } = RecordedFailure::of(&undecided, policy, "truemirror recover");
             assert_eq!(diverged_at, offset, "{policy:?}");
             let reason = reason.message();
             assert_eq!(reason.contains("recover"), offset.is_none(), "{reason}");

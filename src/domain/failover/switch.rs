@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::source_liveness::SILENT;
+use crate::reasons::Reason;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep};
 use crate::types::TopicPartition;
 
@@ -84,7 +85,7 @@ pub enum Event {
     /// The source does not respond.
     Unresponsive(String),
     /// The switch cannot continue.
-    Blocker(String),
+    Blocker(Reason),
 }
 
 /// The next action of a switch.
@@ -102,7 +103,7 @@ pub enum SwitchAction {
     SyncOffsets,
     /// Stop mirroring the topics and make them writable: the destination has every record.
     Stop,
-    GiveUp(String),
+    GiveUp(Reason),
 }
 
 /// The state of a switch until mirroring stops. Times count from the start of the switch.
@@ -239,12 +240,15 @@ impl Progress {
     /// The action to take when the switch times out.
     pub fn timed_out(&self) -> SwitchAction {
         let reason = self.reason.as_ref().map(|reason| format!(": {reason}"));
-        SwitchAction::GiveUp(format!(
-            "timed out after {:?} at the step \"{}\"{}",
-            self.timeout,
-            self.step.words(self.wants_fence),
-            reason.unwrap_or_default()
-        ))
+        SwitchAction::GiveUp(
+            format!(
+                "timed out after {:?} at the step \"{}\"{}",
+                self.timeout,
+                self.step.words(self.wants_fence),
+                reason.unwrap_or_default()
+            )
+            .into(),
+        )
     }
 
     /// Takes the result of the last action, and returns the next action.
@@ -256,7 +260,7 @@ impl Progress {
         let action = match event {
             Event::Blocker(reason) => return SwitchAction::GiveUp(reason),
             Event::Unresponsive(reason) if now.saturating_sub(self.last_response_at) >= SILENT => {
-                return SwitchAction::GiveUp(reason);
+                return SwitchAction::GiveUp(reason.into());
             }
             Event::Unresponsive(reason) | Event::Waiting(reason) => {
                 // Groups can commit offsets during the wait, so an earlier sync no longer counts.
@@ -346,7 +350,7 @@ impl Progress {
         };
 
         if is_overdue {
-            SwitchAction::GiveUp(reason)
+            SwitchAction::GiveUp(reason.into())
         } else {
             self.wait(reason)
         }
@@ -498,7 +502,7 @@ mod tests {
     }
 
     fn gives_up(action: &SwitchAction, words: &str) -> bool {
-        matches!(action, SwitchAction::GiveUp(reason) if reason.contains(words))
+        matches!(action, SwitchAction::GiveUp(reason) if reason.facts.contains(words))
     }
 
     /// A switch with a write fence that has synced the consumer offsets at end offset 10.

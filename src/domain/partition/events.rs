@@ -14,7 +14,7 @@ use super::undecided::Undecided;
 use super::waits::{HeldBack, Incomparable, Trim};
 use crate::append::AppendMachine;
 use crate::failback::recreate::OnDivergence;
-use crate::reasons::{Reason, ReasonCodec};
+use crate::reasons::Reason;
 use crate::shard::PartitionWrite;
 use crate::topics::desired::TopicEntry;
 use crate::types::{TopicId, TopicPartition};
@@ -115,9 +115,6 @@ pub struct Now<'a, T> {
     /// The log has, or may soon get, the fillers of a bulk fill, which consumers can see until the
     /// log cleaner removes them.
     pub fills_in_bulk: bool,
-    /// Converts between a `Reason` and the text that the state topic, [`Failure`] and `TopicGate`
-    /// store.
-    pub reasons: ReasonCodec,
 }
 
 /// The work that follows an event, in order.

@@ -3,6 +3,7 @@
 
 use super::TimePoint;
 use crate::partition::retry::RetryPolicy;
+use crate::reasons::Reason;
 
 /// The cause of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,8 +44,7 @@ impl Cause {
 /// Why a partition is FAILED. `T` is a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure<T> {
-    /// The reason, as the state topic stores it.
-    pub reason: String,
+    pub reason: Reason,
     /// How the failure ends.
     pub recovery: Recovery<T>,
     /// The failure has been written to the state topic. So if the state topic shows a state other

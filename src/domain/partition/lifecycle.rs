@@ -38,9 +38,9 @@ use crate::topics::desired::TopicGate;
 
 /// The failure message of a partition whose topic truemirror recreates, because another partition
 /// of the topic differs from the source.
-const WAITS_FOR_RECREATION: &str = "the destination topic is being deleted and created anew, \
-                                    because another partition of the topic differs from the \
-                                    source; truemirror then continues by itself";
+const WAITS_FOR_RECREATION: &str = "the destination topic is being recreated, because another \
+                                    partition of the topic differs from the source; truemirror \
+                                    then continues by itself";
 
 /// Like `WAITS_FOR_RECREATION`, for when truemirror truncates the topic instead.
 const WAITS_FOR_TRUNCATION: &str = "truemirror removes records that only the destination topic \
@@ -459,7 +459,7 @@ impl<T: TimePoint> Lifecycle<T> {
     /// desired state is unknown: the partition is checked again as soon as it is known.
     fn fail_with_topic(
         &mut self,
-        reason: &str,
+        reason: &Reason,
         is_permanent: bool,
         now: &Now<'_, T>,
     ) -> Effects<T> {
@@ -471,18 +471,13 @@ impl<T: TimePoint> Lifecycle<T> {
             return Vec::new();
         }
 
-        self.fail(
-            "topic",
-            (now.reasons.decode)(reason),
-            Cause::Topic { is_permanent },
-            now,
-        )
+        self.fail("topic", reason.clone(), Cause::Topic { is_permanent }, now)
     }
 
-    fn has_failed_for(&self, reason: &str) -> bool {
+    fn has_failed_for(&self, reason: &Reason) -> bool {
         self.state
             .failure()
-            .is_some_and(|failure| failure.reason == reason)
+            .is_some_and(|failure| failure.reason == *reason)
     }
 
     /// Ends the work at once, and only then writes FAILED. `kind` is the label of the error in the
@@ -509,7 +504,7 @@ impl<T: TimePoint> Lifecycle<T> {
             // ignored. Failing the partition here would keep clients from writing to it.
             State::Stopping { stop, .. } if stop.is_last() => return Vec::new(),
             State::Stopping { .. } => {
-                return self.stop_after_error((now.reasons.encode)(&reason));
+                return self.stop_after_error(reason.to_string());
             }
             // The next owner, or the recreated topic, will show whether the failure persists.
             State::Draining { after, .. } if *after != After::Pause => {
@@ -526,10 +521,8 @@ impl<T: TimePoint> Lifecycle<T> {
             now.on_divergence
         };
         if divergence.is_some() {
-            reason = on_divergence.explain(reason);
+            reason = on_divergence.explain(reason, now.mirror, &now.name.topic);
         }
-        let reason = reason.with_command(now.mirror, &now.name.topic);
-        let reason = (now.reasons.encode)(&reason);
 
         let attempt = self.attempts;
         if !matches!(cause, Cause::Topic { .. }) {
@@ -576,7 +569,7 @@ impl<T: TimePoint> Lifecycle<T> {
     /// that failure, and schedules its retry if it has one.
     fn adopt_failure(&mut self, now: &Now<'_, T>) -> Effects<T> {
         let recorded = now.recorded.value();
-        let reason = recorded.error_message.as_deref();
+        let reason = recorded.reason.as_deref();
         if let State::Failed(failure) = &mut self.state {
             // The coordinator may have added to the message in the state topic.
             if now.recorded.is_settled()
@@ -594,7 +587,7 @@ impl<T: TimePoint> Lifecycle<T> {
         let unknown_reason =
             "the partition failed under an earlier owner, which recorded no reason";
         let failure = Failure {
-            reason: reason.unwrap_or(unknown_reason).to_owned(),
+            reason: reason.map_or_else(|| Reason::without_code(unknown_reason), Reason::clone),
             recovery: Recovery::of_recorded(
                 recorded.retry_attempt,
                 now.retry,
@@ -624,10 +617,9 @@ impl<T: TimePoint> Lifecycle<T> {
             OnDivergence::Truncate => WAITS_FOR_TRUNCATION,
             OnDivergence::Fail | OnDivergence::Recreate => WAITS_FOR_RECREATION,
         };
-        let waiting_reason = (now.reasons.encode)(&Reason::new(Code::AwaitsRepair, facts));
-        let reason = match recorded.error_message.as_deref() {
-            Some(recorded_reason) if written => recorded_reason,
-            _ => &waiting_reason,
+        let reason = match recorded.reason.as_deref() {
+            Some(recorded_reason) if written => recorded_reason.clone(),
+            _ => Reason::new(Code::AwaitsRepair, facts),
         };
 
         // The offset -1 says that this partition waits for the repair without differing itself.
@@ -637,12 +629,12 @@ impl<T: TimePoint> Lifecycle<T> {
                     destination_topic_id,
                     offset: -1,
                 }),
-                ..write_failed(reason, None)
+                ..write_failed(&reason, None)
             })
         });
 
         self.state = State::Failed(Failure {
-            reason: reason.to_owned(),
+            reason,
             recovery: Recovery::Operator,
             written,
         });
@@ -818,7 +810,7 @@ mod tests {
     use crate::append::{AppendConfig, AppendMachine};
     use crate::partition::Recorded;
     use crate::partition::retry::RetryPolicy;
-    use crate::reasons::ReasonCodec;
+
     use crate::state_topic::values::PartitionValue;
     use crate::topics::desired::TopicEntry;
     use crate::types::{ProducerId, TopicId, TopicPartition};
@@ -847,10 +839,6 @@ mod tests {
         };
         let second = Duration::from_secs(1);
         let now = Now {
-            reasons: ReasonCodec {
-                encode: Reason::message,
-                decode: |text| Reason::without_code(text),
-            },
             time: second * 10,
             mirror: "m",
             name: &TopicPartition::new("t", 0),
@@ -880,7 +868,7 @@ mod tests {
 
     fn retried_at(seconds: u64) -> State<Duration> {
         State::Failed(Failure {
-            reason: "broken".to_owned(),
+            reason: Reason::without_code("broken"),
             recovery: Recovery::Retry(Duration::from_secs(seconds)),
             written: true,
         })
@@ -1003,7 +991,7 @@ mod tests {
     #[test]
     fn stopping_a_failed_partition_counts_missing_records_only_if_the_cause_is_known() {
         let waiting_for_repair = State::Failed(Failure {
-            reason: WAITS_FOR_RECREATION.to_owned(),
+            reason: Reason::new(Code::AwaitsRepair, WAITS_FOR_RECREATION),
             recovery: Recovery::Operator,
             written: false,
         });

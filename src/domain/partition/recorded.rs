@@ -2,6 +2,7 @@
 //! operator wants, the recorded state, and the write that is queued or in flight. Writes are
 //! coalesced, but a known data loss is never dropped. The caller sends the writes.
 
+use crate::reasons::Reason;
 use crate::shard::PartitionWrite;
 use crate::state_topic::state::{DesiredState, PartitionState};
 use crate::state_topic::values::{DataLoss, PartitionValue, TopicValue};
@@ -146,10 +147,10 @@ impl Recorded {
 
 /// Returns a write of FAILED. `attempts` is the number of failures in a row, or `None` if an
 /// operator has to act.
-pub fn write_failed(reason: &str, attempts: Option<u32>) -> PartitionWrite {
+pub fn write_failed(reason: &Reason, attempts: Option<u32>) -> PartitionWrite {
     let counted = |attempts| i16::try_from(attempts).unwrap_or(i16::MAX);
     PartitionWrite {
-        error_message: Some(reason.into()),
+        reason: Some(reason.clone().into()),
         retry_attempt: Some(attempts.map_or(-1, counted)),
         ..write_state(PartitionState::Failed)
     }

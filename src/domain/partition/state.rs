@@ -366,7 +366,7 @@ mod tests {
 
     fn failed(recovery: Recovery<Duration>, written: bool) -> State<Duration> {
         State::Failed(Failure {
-            reason: "broken".to_owned(),
+            reason: "broken".to_owned().into(),
             recovery,
             written,
         })

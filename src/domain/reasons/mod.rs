@@ -6,5 +6,5 @@ pub mod rules;
 mod value;
 
 pub use self::code::Code;
-pub use self::command::with_command;
-pub use self::value::{BlockedRepair, Label, Reason, ReasonCodec};
+pub use self::command::recover_command;
+pub use self::value::{BlockedRepair, DivergenceRemedy, Label, Reason};

@@ -1,20 +1,22 @@
-//! A reason as a value: a stable code, a description, and optionally a remedy. `wire::reason_text`
-//! converts it to and from its stored text.
+//! A reason as a value: a stable code, a description, and the parts that change during a repair.
+//! Only `wire` knows the text in which it is stored and sent.
+
+use std::fmt;
 
 use super::Code;
-use super::command::with_command;
 
-/// Why something fails or waits.
+/// Why something fails or waits. It is displayed as its codes and its message, as in
+/// `[gap] the source removed ...`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reason {
     pub label: Option<Label>,
     /// While a diverged topic is being repaired, `label` describes the state of the repair, and
     /// this is the label of the divergence itself.
     pub cause: Option<Label>,
-    /// What has happened, in words.
+    /// What has happened, in words, with any advice that does not depend on `on_divergence`.
     pub facts: String,
-    /// What an operator can do, or what truemirror does about it.
-    pub remedy: Option<String>,
+    /// Only a diverged partition has this remedy.
+    pub remedy: Option<DivergenceRemedy>,
     /// What keeps a repair from proceeding. Few reasons have one, and the box keeps the errors that
     /// carry a reason small.
     pub blocker: Option<Box<BlockedRepair>>,
@@ -25,9 +27,18 @@ pub struct Reason {
 pub enum Label {
     Known(Code),
     /// The name of a code that only a later version knows. It is passed on unchanged.
-    Later(String),
-    /// The code inferred from the text of a reason that was stored without one. It is never stored.
-    Inferred(Code),
+    Later(Box<str>),
+}
+
+/// What becomes of a diverged topic under the policy `on_divergence`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DivergenceRemedy {
+    /// An operator changes the policy, or removes the cause and runs the command `recover`.
+    Manual {
+        recover: String,
+    },
+    Recreate,
+    Truncate,
 }
 
 /// What keeps truemirror from repairing a diverged destination topic, by truncating or recreating
@@ -40,21 +51,40 @@ pub enum BlockedRepair {
     GivenUp(String),
 }
 
-/// Converts between a reason and the text that represents it in the state topic and in public types
-/// that must stay compatible. The two functions are passed in, because they live in the `wire`
-/// crate, on which `domain` cannot depend.
-#[derive(Clone, Copy, Debug)]
-pub struct ReasonCodec {
-    pub encode: fn(&Reason) -> String,
-    pub decode: fn(&str) -> Reason,
-}
-
 impl Label {
     pub fn name(&self) -> &str {
         match self {
-            Self::Known(code) | Self::Inferred(code) => code.name(),
+            Self::Known(code) => code.name(),
             Self::Later(name) => name,
         }
+    }
+}
+
+impl fmt::Display for DivergenceRemedy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Manual { recover } => write!(
+                f,
+                "do not delete the destination topic manually, because it may have records that \
+                 are missing on the source: set on_divergence = \"recreate\" or \"truncate\", \
+                 which save them first unless rescue = false, or remove the cause and run {recover}"
+            ),
+            Self::Recreate => f.write_str(
+                "the repair recreates the destination topic (on_divergence = \"recreate\")",
+            ),
+            Self::Truncate => f.write_str(
+                "the repair truncates the destination topic (on_divergence = \"truncate\")",
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for label in self.labels() {
+            write!(f, "[{}] ", label.name())?;
+        }
+        f.write_str(&self.message())
     }
 }
 
@@ -79,14 +109,10 @@ impl Reason {
         }
     }
 
-    /// Appends a remedy to any that the reason already has.
+    /// Appends what an operator can do, or what truemirror does about it.
     #[must_use]
-    pub fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
-        let remedy = remedy.into();
-        self.remedy = Some(match self.remedy {
-            Some(first) => format!("{first}; {remedy}"),
-            None => remedy,
-        });
+    pub fn with_remedy(mut self, remedy: impl AsRef<str>) -> Self {
+        self.facts.extend(["; ", remedy.as_ref()]);
         self
     }
 
@@ -122,24 +148,6 @@ impl Reason {
         }
     }
 
-    /// Adds mirror and topic to `truemirror recover`, so that operators can paste the command.
-    #[must_use]
-    pub fn with_command(self, mirror: &str, topic: &str) -> Self {
-        let complete = |text: &str| with_command(text, mirror, topic);
-
-        // If any part of the message has a command with arguments, no part is changed.
-        let message = self.message();
-        if complete(&message) == message {
-            return self;
-        }
-
-        Self {
-            facts: complete(&self.facts),
-            remedy: self.remedy.as_deref().map(complete),
-            ..self
-        }
-    }
-
     /// Combines several reasons into one, with the first label among them. `None` if there are
     /// none.
     pub fn join(parts: impl IntoIterator<Item = Self>) -> Option<Self> {
@@ -153,7 +161,7 @@ impl Reason {
     /// Returns the code. `None` if there is none, or if only a later version knows it.
     pub const fn code(&self) -> Option<Code> {
         match self.label {
-            Some(Label::Known(code) | Label::Inferred(code)) => Some(code),
+            Some(Label::Known(code)) => Some(code),
             Some(Label::Later(_)) | None => None,
         }
     }
@@ -161,6 +169,11 @@ impl Reason {
     /// The name of the code, also of one that this version does not know.
     pub fn code_name(&self) -> Option<&str> {
         self.label.as_ref().map(Label::name)
+    }
+
+    /// The code, followed by that of the cause.
+    pub fn labels(&self) -> impl Iterator<Item = &Label> {
+        self.label.iter().chain(&self.cause)
     }
 
     pub fn is(&self, code: Code) -> bool {
@@ -177,22 +190,32 @@ impl Reason {
         runs && self.cause != Some(Label::Known(Code::ForeignWriter))
     }
 
+    /// True if the operator may have resolved this failure by deleting the destination topic
+    /// (`Rules::may_need_new_copy`). Without a code, that cannot be ruled out.
+    pub fn may_need_new_copy(&self) -> bool {
+        match self.label {
+            Some(Label::Known(code)) => code.rules().may_need_new_copy,
+            Some(Label::Later(_)) => false,
+            None => true,
+        }
+    }
+
     /// The reason in words, without its code.
     pub fn message(&self) -> String {
-        let mut parts = vec![self.facts.as_str()];
+        let mut message = self.facts.clone();
         if let Some(remedy) = &self.remedy {
-            parts.extend(["; ", remedy]);
+            message.extend(["; ", &remedy.to_string()]);
         }
         match self.blocker.as_deref() {
             Some(BlockedRepair::Waits(blocker)) => {
-                parts.extend(["; truemirror waits at an obstacle: ", blocker])
+                message.extend(["; the repair is waiting: ", blocker]);
             }
             Some(BlockedRepair::GivenUp(blocker)) => {
-                parts.extend([", which cannot be done: ", blocker])
+                message.extend([", but this needs an operator: ", blocker]);
             }
             None => {}
         }
-        parts.concat()
+        message
     }
 }
 
@@ -227,15 +250,9 @@ mod tests {
     }
 
     #[test]
-    fn a_remedy_gets_the_recover_arguments_only_once() {
-        let reason = Reason::without_code("x")
-            .with_remedy("run truemirror recover")
-            .with_command("m", "t");
-
-        assert_eq!(
-            reason.message(),
-            "x; run truemirror recover --mirror m --topics t"
-        );
-        assert_eq!(reason.clone().with_command("m", "t"), reason);
+    fn only_the_code_decides_whether_a_failure_may_need_a_new_copy() {
+        assert!(!Reason::new(Code::BatchRefused, "truemirror recover").may_need_new_copy());
+        assert!(Reason::new(Code::Gap, "other words").may_need_new_copy());
+        assert!(Reason::without_code("other words").may_need_new_copy());
     }
 }

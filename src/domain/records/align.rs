@@ -129,10 +129,7 @@ pub enum AlignFailure {
         destination_start: i64,
     },
     /// An open transaction at the destination.
-    #[error(
-        "the destination holds an open transaction from offset {last_stable_offset} on; end this \
-         transaction, then run truemirror recover"
-    )]
+    #[error("the destination holds an open transaction from offset {last_stable_offset} on")]
     Undecided {
         /// The destination's last stable offset.
         last_stable_offset: i64,
@@ -177,8 +174,7 @@ pub enum AlignFailure {
     /// In a compacted topic, more keys differ than the comparison can remember.
     #[error(
         "source and destination cannot be compared: too many keys of this compacted topic exist \
-         on one side only; exclude the topic, or first save its records, then delete the \
-         destination topic and run truemirror recover"
+         on one side only"
     )]
     TooManyKeys,
     /// Another producer has written records after those of this mirror. They equal the source's,
@@ -201,8 +197,9 @@ pub enum AlignFailure {
 const REMOVED_AGAIN_WITHIN: Duration = Duration::from_secs(60);
 
 impl AlignFailure {
-    /// Converts the failure into a `Reason` with the matching code.
-    pub fn reason(&self) -> Reason {
+    /// Converts the failure into a `Reason` with the matching code. `recover` is the command that
+    /// retries the topic.
+    pub fn reason(&self, recover: &str) -> Reason {
         let code = match self {
             Self::NotCopied { .. } | Self::TooManyKeys => Code::Incomparable,
             Self::BeginningMissing { .. } => Code::CopyRecordsDeleted,
@@ -211,7 +208,19 @@ impl AlignFailure {
             Self::Differs { .. } => Code::RecordsDiffer,
             Self::ForeignWriter { .. } => Code::ForeignWriter,
         };
-        Reason::new(code, self.to_string())
+        let reason = Reason::new(code, self.to_string());
+
+        // The other failures are divergences, whose remedy depends on `on_divergence`.
+        match self {
+            Self::TooManyKeys => reason.with_remedy(format!(
+                "exclude the topic, or first save its records, then delete the destination topic \
+                 and run {recover}"
+            )),
+            Self::Undecided { .. } => {
+                reason.with_remedy(format!("end this transaction, then run {recover}"))
+            }
+            _ => reason,
+        }
     }
 
     /// True if the failure may resolve automatically: a new source leader shows records that the

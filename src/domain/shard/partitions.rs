@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::{Draft, Refusal};
 use crate::failback::history::History;
 use crate::fill::FillStage;
+use crate::reasons::Reason;
 use crate::state_topic::state::PartitionState;
 use crate::state_topic::values::{
     DataLoss, Divergence, LastMirrorEpochsValue, MirrorPartition, PartitionValue, StateKey,
@@ -24,9 +25,9 @@ pub struct PartitionWrite {
     /// Reject the write if the state epoch is different.
     pub expected_state_epoch: Option<i32>,
     /// The reason why the partition is FAILED.
-    pub error_message: Option<Arc<str>>,
-    /// Where the log differs from the source's, if that is the error in `error_message`. Both
-    /// fields change together.
+    pub reason: Option<Arc<Reason>>,
+    /// Where the log differs from the source's, if that is the `reason`. Both fields change
+    /// together.
     pub divergence: Option<Divergence>,
     /// Failures in a row. With `None`, each FAILED adds 1.
     pub retry_attempt: Option<i16>,
@@ -120,10 +121,10 @@ impl PartitionValue {
             });
         }
 
-        let (error_message, divergence) = match &write.error_message {
+        let (reason, divergence) = match &write.reason {
             _ if state != PartitionState::Failed => (None, None),
-            Some(message) => (Some(Arc::clone(message)), write.divergence),
-            None => (self.error_message.clone(), self.divergence),
+            Some(reason) => (Some(Arc::clone(reason)), write.divergence),
+            None => (self.reason.clone(), self.divergence),
         };
 
         let starts_from_scratch = state == PartitionState::LogTruncation
@@ -144,7 +145,7 @@ impl PartitionValue {
             retry_attempt: write
                 .retry_attempt
                 .unwrap_or_else(|| self.attempts_after(write.state)),
-            error_message,
+            reason,
             divergence,
             adopted_end: write.adopted_end.unwrap_or(adopted_end),
             producer_generation: write

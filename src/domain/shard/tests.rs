@@ -10,6 +10,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::access::acls::example_rule as rule;
+use crate::reasons::Reason;
 use crate::state_topic::notes::{Note, NoteKind};
 use crate::state_topic::state::DesiredState;
 use crate::state_topic::state::PartitionState::{
@@ -224,7 +225,7 @@ fn a_divergence_is_stored_with_its_error_and_cleared_when_mirroring_starts_over(
         ..PartitionValue::default()
     };
     let diverged = PartitionWrite {
-        error_message: Some("differs".into()),
+        reason: Some(Reason::without_code("differs").into()),
         divergence,
         ..to(Failed)
     };

@@ -2,6 +2,7 @@
 //! offset, that a mirror periodically records in the state topic. Both sites can then report them
 //! even if the source is unreachable. `comparison` finds them.
 
+use crate::reasons::Reason;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -44,7 +45,7 @@ pub enum DifferenceKind {
     /// that topic.
     UnmirroredInput,
     /// truemirror cannot prepare a topic for mirroring, and keeps retrying. `Subject::name` is that
-    /// topic, and `NotedDifference::detail` is the reason, as the text in which reasons are stored.
+    /// topic, and `NotedDifference::detail` is the reason.
     TopicFailed,
     /// The destination does not accept the source's `max.message.bytes`.
     BatchLimit,
@@ -116,8 +117,8 @@ pub struct NotedDifference {
     pub is_lasting: bool,
     /// When `detail` was observed, in milliseconds since 1970.
     pub noted_ms: i64,
-    /// The values on both clusters, in words.
-    pub detail: String,
+    /// The values on both clusters, in words. Only a failed topic has a code.
+    pub detail: Reason,
 }
 
 pub type NotedDifferences = BTreeMap<Subject, NotedDifference>;

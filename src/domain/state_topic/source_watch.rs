@@ -76,11 +76,6 @@ pub struct LateWrites {
 }
 
 impl LateWrites {
-    /// The advice for the operator. The command in it is given without its mirror and topic
-    /// options.
-    pub const REMEDY: &str = "move the producers to the destination; if the source is still in use \
-                              intentionally, truemirror recover acknowledges this";
-
     /// Describes the late writes, with the name of the `source` and of the `act` (switch, failover
     /// or stop) that moved the clients.
     pub fn in_words(&self, source: &str, act: &str) -> String {

@@ -1,6 +1,7 @@
 //! The state record of a switch: its topics, its options, its current step and the time each step
 //! took. Any process can continue a switch from this record.
 
+use crate::reasons::Reason;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,7 +116,7 @@ pub struct SwitchValue {
     /// adds the time that it has measured on its own clock.
     pub took: Vec<Duration>,
     /// Why the step waits, or why the switch was aborted.
-    pub reason: Option<Arc<str>>,
+    pub reason: Option<Arc<Reason>>,
     /// Warnings to show to the operator when the switch ends.
     pub warnings: Vec<Arc<str>>,
     /// The source has partitions that are not mirrored yet. While this is set, all processes

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::access::acls::AclRule;
 use crate::fill::FillStage;
-use crate::reasons::{Code, Reason};
+use crate::reasons::{Code, Reason, recover_command};
 use crate::side::BySide;
 use crate::state_topic::commands::{Commands, CommandsKey};
 pub use crate::state_topic::group_records::{GroupKey, GroupValue, OwnCommits};
@@ -202,8 +202,8 @@ pub struct PartitionValue {
     pub previous_state: PartitionState,
     /// Failures in a row; -1: waits for `truemirror recover`.
     pub retry_attempt: i16,
-    /// Why it is FAILED, in words.
-    pub error_message: Option<Arc<str>>,
+    /// Why it is FAILED.
+    pub reason: Option<Arc<Reason>>,
     /// The version of this value, which counts its changes. It orders states independently of the
     /// order of their records in the log.
     pub state_epoch: i32,
@@ -233,10 +233,11 @@ pub struct DataLoss {
 }
 
 impl DataLoss {
-    /// The message for operators, with its code.
-    pub fn reason(&self) -> Option<Reason> {
-        self.words()
-            .map(|words| Reason::new(Code::RecordsMissing, words))
+    /// The message for operators about a partition of this mirror and topic.
+    pub fn reason(&self, mirror: &str, topic: &str) -> Option<Reason> {
+        let reason = Reason::new(Code::RecordsMissing, self.facts("the source")?);
+        let recover = recover_command(mirror, topic);
+        Some(reason.with_remedy(format!("{recover} acknowledges this")))
     }
 
     /// True if there are no losses.
@@ -252,12 +253,6 @@ impl DataLoss {
             gap: Some((first.min(from), last.max(end))),
             ..self
         }
-    }
-
-    /// The message for operators.
-    pub fn words(&self) -> Option<String> {
-        let facts = self.facts("the source")?;
-        Some(format!("{facts}; truemirror recover acknowledges this"))
     }
 
     /// The losses in words, with the name of the `source`.
@@ -311,6 +306,13 @@ impl PartitionValue {
         }
     }
 
+    /// True if the partition is FAILED, and its repair waits for an operator.
+    pub fn is_repair_given_up(&self) -> bool {
+        let reason = self.reason.as_deref();
+        self.state == PartitionState::Failed
+            && reason.is_some_and(|reason| reason.is(Code::RepairGivenUp))
+    }
+
     /// True if the partition waits for an operator.
     pub fn has_failed_for_good(&self) -> bool {
         self.state == PartitionState::Failed && self.retry_attempt < 0
@@ -323,7 +325,7 @@ impl Default for PartitionValue {
             state: PartitionState::Unknown,
             previous_state: PartitionState::Unknown,
             retry_attempt: 0,
-            error_message: None,
+            reason: None,
             state_epoch: 0,
             adopted_end: -1,
             producer_generation: 0,

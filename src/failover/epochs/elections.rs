@@ -79,8 +79,8 @@ impl Elections<'_> {
             let outcome = timeout(BATCH_TIMEOUT, self.run_batch(batch)).await;
             match outcome.unwrap_or_else(|_| Err(not_responding())) {
                 Ok(()) => {}
-                Err(TakeoverError::Retriable(error)) => {
-                    self.last_error = Some(error);
+                Err(error @ (TakeoverError::Retriable(_) | TakeoverError::Busy(_))) => {
+                    self.last_error = Some(error.to_string());
                     sleep(RETRY_PAUSE).await;
                     // The election may have taken place.
                     timeout(ELECTION_VISIBLE_WITHIN, self.refresh_leaders())

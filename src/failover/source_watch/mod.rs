@@ -17,7 +17,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::forgotten_producers::{
     PartitionCheck, Successor, add_producers, aged, deleted, listed, rotate_to,
 };
-use truemirror_domain::reasons::with_command;
+use truemirror_domain::reasons::recover_command;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::source_watch::{LateWrites, SourceWatch};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -476,12 +476,13 @@ fn log_changes(mirror: &str, topic: &str, watched: &WatchedTopic) {
 
     match AlarmChange::of(watched) {
         Some(AlarmChange::Raised(now)) => {
-            let remedy = with_command(LateWrites::REMEDY, mirror, topic);
+            let recover = recover_command(mirror, topic);
             warn!(
                 mirror,
                 topic,
                 records = now.records,
-                "{now}; truemirror does not mirror them; {remedy}"
+                "{now}; truemirror does not mirror them; move the producers to the destination; \
+                 if the source is still in use intentionally, {recover} acknowledges this"
             );
         }
         Some(AlarmChange::EndedWithWatch) => {

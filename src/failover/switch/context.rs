@@ -125,10 +125,9 @@ impl Switcher {
             .await
         {
             None => Ok(()),
-            Some(finding) if finding.is_blocker() => Err(Event::Blocker(format!(
-                "{}\nto do: {}",
-                finding.text, finding.remedy
-            ))),
+            Some(finding) if finding.is_blocker() => Err(Event::Blocker(
+                format!("{}\nto do: {}", finding.text, finding.remedy).into(),
+            )),
             Some(finding) => Err(Event::Waiting(finding.text.replace('\n', ": "))),
         }
     }
@@ -201,7 +200,7 @@ pub(super) fn event_from_sync_error(error: RoundError) -> Event {
         }
         RoundError::Retriable(reason) => Event::Waiting(reason),
         RoundError::Failed(reason) | RoundError::AlreadyLogged(reason) => {
-            Event::Blocker(format!("consumer offsets cannot be synced: {reason}"))
+            Event::Blocker(format!("consumer offsets cannot be synced: {reason}").into())
         }
     }
 }

@@ -109,7 +109,7 @@ impl Switcher {
                         "{reason}; the switch repeats this check within its --timeout"
                     ));
                 }
-                SwitchAction::GiveUp(reason) => return Err(reason),
+                SwitchAction::GiveUp(reason) => return Err(reason.to_string()),
                 SwitchAction::ReadLater => sleep(POLL_PAUSE).await,
                 _ => {}
             }

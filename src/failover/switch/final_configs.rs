@@ -59,7 +59,7 @@ impl Switcher {
                 self.destination_name()
             ))
         });
-        blocker.map_or(Ok(()), |reason| Err(Event::Blocker(reason)))
+        blocker.map_or(Ok(()), |reason| Err(Event::Blocker(reason.into())))
     }
 
     /// Returns the topics whose final config changes would abort a switch, each with the reason.

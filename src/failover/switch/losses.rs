@@ -47,7 +47,10 @@ impl Switcher {
             .into_iter()
             .filter(|(key, _)| topics.binary_search(&key.partition.topic).is_ok())
             .filter_map(|(key, value)| {
-                Some(format!("{}: {}", key.partition, value.data_loss.words()?))
+                let loss = value
+                    .data_loss
+                    .reason(&context.mirror, &key.partition.topic)?;
+                Some(format!("{}: {}", key.partition, loss.message()))
             });
 
         let first = losses.next()?;

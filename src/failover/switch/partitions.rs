@@ -22,7 +22,6 @@ use truemirror_domain::topics::unmirrored::Survivor;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_sync::jobs::source_topics::is_same;
-use truemirror_wire::reason_text;
 
 use super::context::Switcher;
 use super::ends::ask_source;
@@ -68,7 +67,7 @@ impl Switcher {
         for pattern in patterns {
             matcher
                 .push(pattern)
-                .map_err(|error| Event::Blocker(error.to_string()))?;
+                .map_err(|error| Event::Blocker(error.to_string().into()))?;
         }
 
         let mut partitions = SwitchPartitions::default();
@@ -178,7 +177,7 @@ impl Switcher {
                  see what to do with: truemirror status",
                 self.source_name(),
                 self.destination_name()
-            ))),
+            ).into())),
             None => Ok(topics
                 .iter()
                 .map(|topic| TopicPartition::of(topic, 0))
@@ -205,7 +204,9 @@ impl Switcher {
                 && is_new(name)
                 && !belongs_to_others(name)
             {
-                return Err(Event::Blocker(format!("topic {name} is FAILED: {reason}")));
+                return Err(Event::Blocker(
+                    format!("topic {name} is FAILED: {reason}").into(),
+                ));
             }
         }
         Ok(())
@@ -228,7 +229,7 @@ impl Switcher {
             if matcher.matches(&name) && source.topics.contains_key(&name) {
                 let reason = pairing.reason(reason, from_ref(&name));
                 let reason = Reason::new(code, format!("topic {name}: {reason}"));
-                return Err(Event::Blocker(reason_text::encode(&reason)));
+                return Err(Event::Blocker(reason));
             }
         }
         Ok(())

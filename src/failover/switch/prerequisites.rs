@@ -38,13 +38,13 @@ impl Switcher {
         if options.fence
             && let Err(error) = self.fence.check(topics).await
         {
-            return Err(Event::Blocker(chain(&error).to_string()));
+            return Err(Event::Blocker(chain(&error).to_string().into()));
         }
 
         if options.raise_epochs
             && let Some(missing) = Box::pin(missing_election_permission(self.context())).await
         {
-            return Err(Event::Blocker(format!("--raise-epochs: {missing}")));
+            return Err(Event::Blocker(format!("--raise-epochs: {missing}").into()));
         }
         Ok(())
     }

@@ -17,6 +17,7 @@ use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::switch::{Event, Progress, SwitchAction};
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::{Command, StopOptions, SwitchRefusal};
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -148,11 +149,15 @@ impl<'s> SwitchRun<'s> {
 
     /// Writes the switch record with this step and reason. Fails with `Outdated` if the stored
     /// step is no longer the one that this process knows.
-    async fn record(&mut self, step: SwitchStep, reason: Option<&str>) -> Result<(), Interrupted> {
+    async fn record(
+        &mut self,
+        step: SwitchStep,
+        reason: Option<Arc<Reason>>,
+    ) -> Result<(), Interrupted> {
         let recorded_step = self.switch.step;
         self.switch.spend(self.time_since_last_record());
         self.switch.step = step;
-        self.switch.reason = reason.map(Arc::from);
+        self.switch.reason = reason;
 
         let context = self.switcher.context();
         let is_written = context
@@ -165,6 +170,11 @@ impl<'s> SwitchRun<'s> {
         Ok(())
     }
 
+    async fn give_up(&mut self, reason: Reason) -> Result<(), Interrupted> {
+        self.record(SwitchStep::GivingUp, Some(Arc::new(reason)))
+            .await
+    }
+
     /// Writes a new step at once. Writes a new reason for waiting at most once per `REASON_PAUSE`.
     async fn record_progress(
         &mut self,
@@ -175,7 +185,8 @@ impl<'s> SwitchRun<'s> {
             return self.record(step, None).await;
         }
 
-        let is_new_reason = reason != self.switch.reason.as_deref();
+        let reason = reason.map(|facts| Arc::new(Reason::without_code(facts)));
+        let is_new_reason = reason != self.switch.reason;
         let pause = if is_new_reason {
             REASON_PAUSE
         } else {
@@ -225,7 +236,7 @@ impl<'s> SwitchRun<'s> {
                     return self.stop(last_task_began).await;
                 }
                 SwitchAction::GiveUp(reason) => {
-                    return self.record(SwitchStep::GivingUp, Some(reason)).await;
+                    return self.give_up(reason.clone()).await;
                 }
                 SwitchAction::ReadLater => sleep(progress.pause(self.clock.now())).await,
                 SwitchAction::Read
@@ -301,7 +312,7 @@ impl<'s> SwitchRun<'s> {
     async fn set_fence(&self) -> Event {
         match self.switcher.fence.set(&self.switch.topics).await {
             Ok(()) => Event::Fenced,
-            Err(error) => Event::Blocker(chain(&error).to_string()),
+            Err(error) => Event::Blocker(chain(&error).to_string().into()),
         }
     }
 
@@ -386,7 +397,7 @@ impl<'s> SwitchRun<'s> {
                 .find(|topic| self.switch.options.names.contains(topic));
             if named.is_some() || remaining.is_empty() {
                 let refusal = SwitchRefusal::Unmirrored(Arc::clone(named.unwrap_or(first)));
-                return Ok(Event::Blocker(refusal.to_string()));
+                return Ok(Event::Blocker(refusal.to_string().into()));
             }
 
             // Drop the topics that are no longer mirrored. A recreated topic is added to the switch
@@ -521,7 +532,7 @@ impl<'s> SwitchRun<'s> {
                         .await?;
                 }
                 Writability::Never(reason) => {
-                    return self.record(SwitchStep::GivingUp, Some(&reason)).await;
+                    return self.give_up(reason.into()).await;
                 }
             }
 
@@ -616,12 +627,12 @@ impl<'s> SwitchRun<'s> {
             self.lift_fence().await?;
         }
 
-        self.record(SwitchStep::GivenUp, reason.as_deref()).await?;
+        self.record(SwitchStep::GivenUp, reason.clone()).await?;
         let mirror = &self.switcher.context().mirror;
         let site = self.switcher.context().destination.name();
         warn!(
             ended_command = "switch", site, result = "given up", %mirror, switch = self.switch.id,
-            reason = reason.as_deref(), "the switch was aborted"
+            reason = reason.as_deref().map(Reason::to_string), "the switch was aborted"
         );
         Ok(())
     }

@@ -11,7 +11,6 @@ use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_domain::types::TopicPartition;
-use truemirror_wire::reason_text;
 
 /// Rejects a topic that is not being mirrored.
 pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event> {
@@ -28,7 +27,7 @@ pub(super) fn check_topic(topic: &str, record: &TopicValue) -> Result<(), Event>
         DesiredState::Mirroring => (Code::AwaitsRepair, "is being recreated or truncated"),
     };
     let reason = Reason::new(code, format!("topic {topic} {predicate}"));
-    Err(Event::Blocker(reason_text::encode(&reason)))
+    Err(Event::Blocker(reason))
 }
 
 /// Whether mirroring of a healthy partition has started.
@@ -48,16 +47,23 @@ pub(super) fn check_partition(
     topic_record: Option<&TopicValue>,
 ) -> Result<CopyState, Event> {
     if value.state == PartitionState::Failed {
-        let reason = value.error_message.as_deref();
-        let reason = reason_text::reword(reason.unwrap_or("the reason is unknown"));
-        return Err(Event::Blocker(format!("{partition} is FAILED: {reason}")));
+        let reason = value
+            .reason
+            .as_deref()
+            .map_or_else(|| "the reason is unknown".to_owned(), Reason::to_string);
+        return Err(Event::Blocker(
+            format!("{partition} is FAILED: {reason}").into(),
+        ));
     }
 
     if value.fill_stage != FillStage::None {
-        return Err(Event::Blocker(format!(
-            "{partition} still has fillers that consumers would see; switch when truemirror \
+        return Err(Event::Blocker(
+            format!(
+                "{partition} still has fillers that consumers would see; switch when truemirror \
              describe shows it as MIRRORING"
-        )));
+            )
+            .into(),
+        ));
     }
 
     match value.state {

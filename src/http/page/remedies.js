@@ -88,7 +88,7 @@ function obstaclesOf(status, partitions, now, rows, verdicts) {
     // FAILED partitions say the same as their topic.
     const failed = new Set(topicsOf(partitions.filter((one) => one.mirror === mirror.name && one.state === "FAILED")));
     const errors = mirror.topic_errors.filter(({ topic }) => !failed.has(topic) && !isExplained(verdicts, { mirror: mirror.name, topic }));
-    const reasonOf = (error) => sharedReason({ ...error, reason: reworded(error.reason), mirror: mirror.name });
+    const reasonOf = (error) => sharedReason({ ...error, mirror: mirror.name });
     for (const same of groupsOf(errors, reasonOf)) {
       const topics = topicsOf(same);
       const words = `truemirror does not mirror topic${topics.length === 1 ? "" : "s"} ${listInWords(topics, 5)}: ${reasonOf(same[0])}`;

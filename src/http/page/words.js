@@ -62,7 +62,7 @@ function partitionsOf(status) {
       const id = `${mirror.name}/${one.topic}/${one.partition}`;
       const mirrors = one.state === "MIRRORING" && owner !== null && reached && sourceAnswers;
       const state = one.state === "MIRRORING" && !mirrors ? "WAITING" : one.state;
-      all.set(id, { ...one, reason: reworded(one.reason), id, state, owner, mirror: mirror.name, names: mirror.names, mirrors, sourceAnswers, destinationAnswers: reached });
+      all.set(id, { ...one, id, state, owner, mirror: mirror.name, names: mirror.names, mirrors, sourceAnswers, destinationAnswers: reached });
     };
     mirror.other_partitions.forEach(add(null, answers(mirror.source)));
     for (const share of sharesOf(mirror, status.peers)) share.partitions.forEach(add(share.sidecar, share.source_reachable));
@@ -72,9 +72,6 @@ function partitionsOf(status) {
     return copies.sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1));
   });
 }
-
-/** The API has the stored wording of a reason, on which scripts may depend. */
-const reworded = (reason) => reason && REWORDINGS.reduce((text, [stored, shown]) => text.replaceAll(stored, shown), reason);
 
 const isStalled = (one) => one.state === "WAITING";
 

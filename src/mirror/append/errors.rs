@@ -13,7 +13,6 @@ use truemirror_domain::types::ProducerId;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::records::log::Log;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::reason_text;
 
 use crate::context::Context;
 use crate::effects::Effects;
@@ -84,7 +83,7 @@ pub(crate) fn failed(
                 .unwrap_or_default();
             let reason = Reason::new(
                 Code::BatchRefused,
-                format!("the destination refuses the batch at offset {offset}: {code}{message}"),
+                format!("the destination rejects the batch at offset {offset}: {code}{message}"),
             )
             .with_remedy(remedy(code, &cx.parts.destination.tools(), &name.topic));
             ("refused", reason, Cause::Retriable)
@@ -100,10 +99,11 @@ pub(crate) fn failed(
                 Cause::Retriable,
             )
         }
-        AppendFailure::Differs { reason, offset } => {
-            let reason = reason_text::decode(reason);
-            ("diverged", reason, Cause::of_difference(*offset))
-        }
+        AppendFailure::Differs { reason, offset } => (
+            "diverged",
+            Reason::clone(reason),
+            Cause::of_difference(*offset),
+        ),
         AppendFailure::FillDenied { .. } if failure.is_permanent() => (
             "fill",
             Reason::new(Code::ControlRecordsUnsupported, reason),

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use tracing::warn;
 use truemirror_domain::fill::{CONTROL_STEP, breaks_timestamp_lookups};
 use truemirror_domain::partition::Cause;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_wire::empties::Empties;
 use truemirror_wire::fillers::FILLER_TIME;
 
@@ -104,8 +105,9 @@ pub(super) fn queue_lead_in(
         match empties.batch(offset, lead_in.end_offset, batch_bytes, FILLER_TIME) {
             Ok(batch) => queue.push(Queued::new(batch, Arc::new(memory.reserve_for(broker, 0)))),
             Err(error) => {
-                let reason = format!("empty records cannot be encoded: {error}");
-                return partition.fail("prefix", reason.into(), Cause::Permanent, cx, effects);
+                let facts = format!("empty records cannot be encoded: {error}");
+                let reason = Reason::new(Code::RecodeFailed, facts);
+                return partition.fail("prefix", reason, Cause::Permanent, cx, effects);
             }
         }
     }

@@ -23,7 +23,6 @@ use truemirror_domain::partition::{BulkRequestError, BulkTask, Checked};
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::BrokerId;
 use truemirror_kafka::records::cleaner::{Scan, first_filler, lag_if_stage_in_force};
-use truemirror_wire::reason_text;
 
 pub(super) use self::batches::{FrontAction, prepare_front, refused};
 use self::check::{Candidate, check, known_blocker};
@@ -285,7 +284,7 @@ impl BulkFills {
 
         if bulk.scanned(broker, clean_end, is_compaction_off, now) {
             self.stuck_brokers.insert(broker);
-            let reason = reason_text::encode(&bulk.reason(now).unwrap_or_default());
+            let reason = bulk.reason(now).unwrap_or_default().to_string();
             warn!(
                 mirror = %cx.name,
                 topic = %name.topic,

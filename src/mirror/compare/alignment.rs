@@ -19,7 +19,6 @@ use truemirror_domain::state_topic::late_start::Start;
 use truemirror_verify::alignment::{Alignment, Request, align};
 use truemirror_verify::bounds::read_bounds;
 use truemirror_verify::{BothTopics, PARTITIONS_AT_ONCE, PartitionHistory};
-use truemirror_wire::reason_text;
 
 use super::markers::{self, MarkerLookups, follows_clients};
 use super::tails::Tails;
@@ -276,7 +275,7 @@ fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
 /// destination may have read the wrong records, so the result has no offset at first, which
 /// prevents an automatic repair. Once an operator has run `truemirror recover`, it is a difference
 /// like any other.
-fn misplaced(partition: &Partition, offsets: UnconfirmedOffsets) -> Comparison {
+fn misplaced(partition: &Partition, offsets: UnconfirmedOffsets, cx: &Context) -> Comparison {
     let mut reason = Reason::new(
         Code::MisplacedAppend,
         format!(
@@ -287,13 +286,14 @@ fn misplaced(partition: &Partition, offsets: UnconfirmedOffsets) -> Comparison {
 
     let is_recovered = partition.tail().is_reported();
     if !is_recovered {
-        reason = reason.with_remedy(
+        reason = reason.with_remedy(format!(
             "tell the teams whose consumers read the copy; to repair it according to \
-             mirror.policy.on_divergence, run truemirror recover",
-        );
+             mirror.policy.on_divergence, run {}",
+            partition.recover_command(cx)
+        ));
     }
     Comparison::Differs {
-        reason: reason_text::encode(&reason),
+        reason,
         offset: is_recovered.then_some(offsets.first_offset),
     }
 }
@@ -320,9 +320,11 @@ fn evaluate(
             // A difference that may be transient does not count yet: both logs are compared again
             // later.
             if !failure.may_pass(!partition.recorded().is_new(), lasted) {
-                let recorded = RecordedFailure::of(&failure, cx.parts.config.policy.on_divergence);
+                let policy = cx.parts.config.policy.on_divergence;
+                let recorded =
+                    RecordedFailure::of(&failure, policy, &partition.recover_command(cx));
                 return Comparison::Differs {
-                    reason: reason_text::encode(&recorded.reason),
+                    reason: recorded.reason,
                     offset: recorded.diverged_at,
                 };
             }
@@ -332,11 +334,11 @@ fn evaluate(
             )
         }
         Alignment::InUse { offset, reason } => {
-            let reason = reason_text::encode(&Reason::new(Code::DestinationAhead, reason));
+            let reason = Reason::new(Code::DestinationAhead, reason);
             let offset = Some(offset);
             return Comparison::Differs { reason, offset };
         }
-        Alignment::Misplaced(offsets) => return misplaced(partition, offsets),
+        Alignment::Misplaced(offsets) => return misplaced(partition, offsets, cx),
         Alignment::Unavailable(cause) => cause,
     };
 

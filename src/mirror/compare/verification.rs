@@ -225,10 +225,11 @@ fn evaluate(
             difference.destination.as_deref().unwrap_or("unknown")
         ),
     )
-    .with_remedy(
+    .with_remedy(format!(
         "to mirror the topic again, first save the records that only the destination has, \
-             then delete the destination topic and run truemirror recover",
-    );
+             then delete the destination topic and run {}",
+        partition.recover_command(cx)
+    ));
     partition.fail("diverged", reason, Cause::Permanent, cx, effects);
 }
 

@@ -173,7 +173,7 @@ fn refused(
             let remedy = tools.remedy(&["Read"], &["--topic", &name.topic]);
             let reason = Reason::new(
                 Code::FetchRefused,
-                format!("the source refuses Fetch with {code}"),
+                format!("the source rejects Fetch with {code}"),
             )
             .with_remedy(remedy);
             partition.fail("refused", reason, Cause::Retriable, cx, effects);

@@ -48,10 +48,11 @@ impl Partition {
                      (the source's log starts at {start})"
                 ),
             )
-            .with_remedy(
+            .with_remedy(format!(
                 "to go on without these records, set mirror.policy.on_gap = \"fill\", then \
-                     run truemirror recover",
-            );
+                     run {}",
+                self.recover_command(cx)
+            ));
             self.fail("gap", reason, Cause::Permanent, cx, effects);
             return false;
         }
@@ -129,10 +130,7 @@ impl Partition {
                      deletions for only {kept} (delete.retention.ms): some may have been missed"
                 ),
             )
-            .with_remedy(
-                "to go on, set mirror.policy.on_gap = \"fill\", then run truemirror \
-                     recover, or mirror the topic again",
-            );
+            .with_remedy(format!("to go on, set mirror.policy.on_gap = \"fill\", then run {}, or mirror the topic again", self.recover_command(cx)));
             return self.fail("uncertain", reason, Cause::Permanent, cx, effects);
         }
 

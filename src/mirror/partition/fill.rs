@@ -13,7 +13,6 @@ use truemirror_domain::fill::{
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::throughput::hole_pace::{Rates, Waits};
-use truemirror_wire::reason_text;
 
 use super::Partition;
 use crate::context::Context;
@@ -128,7 +127,7 @@ impl Partition {
                 mirror = %cx.name,
                 topic = %self.name.topic,
                 partition = self.name.partition,
-                reason = reason_text::encode(&reason),
+                reason = reason.to_string(),
                 "partition is falling behind"
             );
         }

@@ -15,13 +15,12 @@ use truemirror_domain::failback::recreate::starts_from_scratch;
 use truemirror_domain::partition::{
     Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, SourceEnds, write_state,
 };
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::{Code, Reason, recover_command};
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::LastMirrorEpochsValue;
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_kafka::offsets::epoch_ends::EpochQuery;
-use truemirror_wire::reason_text;
 
 use super::missing_records::{StopAccount, StoppedCopy};
 use super::{Partition, append_config};
@@ -37,7 +36,7 @@ impl Partition {
 
         if let (Event::Reconcile, Some(failure)) = (&event, self.state().failure())
             && failure.written
-            && reason_text::decode(&failure.reason).is(Code::MisplacedAppend)
+            && failure.reason.is(Code::MisplacedAppend)
         {
             self.tail.set_reported();
         }
@@ -55,11 +54,15 @@ impl Partition {
             is_failure_outdated: self.is_failure_outdated(cx),
             may_start: cx.producer_expiration.is_some() && !cx.is_ending,
             fills_in_bulk: self.bulk.is_wanted(),
-            reasons: reason_text::CODEC,
         };
         for effect in self.lifecycle.on(event, &now) {
             self.execute(effect, cx, effects);
         }
+    }
+
+    /// The command that retries this partition, for the remedy of a failure.
+    pub(crate) fn recover_command(&self, cx: &Context) -> String {
+        recover_command(&cx.name, &self.name.topic)
     }
 
     /// Reports an error to the lifecycle. `kind` is the label of the error in the metrics.
@@ -431,9 +434,8 @@ impl Partition {
         let mirror = &cx.name;
         let topic = &self.name.topic;
         let partition = self.name.partition;
-        let stored = reason_text::decode(&report.failure.reason);
-        let code = stored.code_name();
-        let reason = reason_text::reword(&stored.message());
+        let code = report.failure.reason.code_name();
+        let reason = report.failure.reason.message();
 
         let retry_in = match report.failure.recovery {
             _ if report.is_repaired => {

@@ -213,7 +213,7 @@ impl Partition {
         let (result, error) = match outcome.result {
             _ if has_advanced => (TakeoverResult::Advanced, String::new()),
             _ if led.permits.is_none() => (TakeoverResult::Void, String::new()),
-            Err(error) if error.is_busy() => (TakeoverResult::Void, String::new()),
+            Err(TakeoverError::Busy(_)) => (TakeoverResult::Void, String::new()),
             Err(TakeoverError::Refused(error)) => (TakeoverResult::Refused, error),
             Err(TakeoverError::Retriable(error)) => (TakeoverResult::Retriable, error),
             Ok(()) => {

@@ -208,7 +208,7 @@ fn refused_partitions(cx: &Context) -> impl Iterator<Item = PartitionStatus> {
     let refused = topics.filter_map(|(topic, entry)| Some((topic, entry.refused.as_ref()?)));
     refused.flat_map(|(topic, refused)| {
         refused.partitions.clone().map(|index| PartitionStatus {
-            reason: Some(refused.reason.clone()),
+            reason: Some(refused.reason.clone().into()),
             ..PartitionStatus::new(Arc::clone(topic), index, PartitionState::Failed)
         })
     })

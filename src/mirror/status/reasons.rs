@@ -23,7 +23,6 @@ use truemirror_domain::topics::read_only::LIFTING;
 use truemirror_domain::types::BrokerId;
 use truemirror_takeover::stuck_watermarks::StuckWatermark;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::reason_text;
 
 use crate::context::Context;
 use crate::keys::{FetcherKey, LaneKey};
@@ -80,7 +79,7 @@ pub(super) fn status(
     });
 
     PartitionStatus {
-        reason: reason.as_ref().map(reason_text::encode),
+        reason: reason.map(Arc::new),
         retry_attempt: partition.lifecycle().attempts(),
         next_retry_seconds: retry_at.map(|at| at.saturating_duration_since(now).as_secs_f64()),
         permanent: match state {
@@ -122,7 +121,7 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason
     let failure = partition
         .state()
         .failure()
-        .map(|failure| reason_text::decode(&failure.reason));
+        .map(|failure| failure.reason.clone());
     failure
         .or_else(|| takeover(partition, now))
         .or_else(|| bulk_fill(partition, now, cx))
@@ -134,8 +133,7 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason
 fn reason_of_state(partition: &Partition, cx: &Context) -> Option<Reason> {
     let facts = match partition.shown_state() {
         PartitionState::Failed => {
-            let recorded = partition.recorded().value().error_message.as_deref();
-            return recorded.map(reason_text::decode);
+            return partition.recorded().value().reason.as_deref().cloned();
         }
         PartitionState::Unknown => {
             "waiting for the state topic on the destination: truemirror is loading it or cannot \
@@ -208,7 +206,8 @@ fn loss_or_lag_cause(
     cx: &Context,
 ) -> Option<Reason> {
     let state = partition.state();
-    if let Some(loss) = partition.recorded().value().data_loss.reason() {
+    let data_loss = partition.recorded().value().data_loss;
+    if let Some(loss) = data_loss.reason(&cx.name, &partition.name().topic) {
         return Some(loss);
     }
     if state.copies()

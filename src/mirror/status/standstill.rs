@@ -58,7 +58,7 @@ pub(super) fn log(
                         offset = status.destination_high_watermark,
                         lag_records = status.known_lag(),
                         seconds = now.saturating_duration_since(since).as_secs(),
-                        reason = status.reason,
+                        reason = status.reason.as_ref().map(ToString::to_string),
                         "partition is stalled; truemirror keeps trying"
                     );
                 }

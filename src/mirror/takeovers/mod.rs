@@ -523,7 +523,7 @@ impl Takeovers {
 
         let pause = match outcome {
             None | Some(Err(TakeoverError::Refused(_))) => REFUSED_TIDY_PAUSE,
-            Some(Ok(()) | Err(TakeoverError::Retriable(_))) => TIDY_PAUSE,
+            Some(Ok(()) | Err(TakeoverError::Retriable(_) | TakeoverError::Busy(_))) => TIDY_PAUSE,
         };
         self.tidy_at = Instant::now() + pause;
         self.is_tidied = !matches!(&outcome, Some(Err(error)) if error.is_busy());

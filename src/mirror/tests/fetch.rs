@@ -111,7 +111,7 @@ async fn offsets_count_as_empty_only_once_a_later_batch_arrives_not_after_an_emp
         assert!(harness.is_fetching(key), "asked again");
     }
     let status = harness.status(key);
-    let reason = status.reason.unwrap();
+    let reason = status.reason.unwrap().to_string();
     assert!(reason.contains("no batch at offset 10"), "{reason}");
     assert_eq!(status.source_last_stable_offset, Some(30));
     let behind = Empties::default().batch(20, 30, usize::MAX, 0).unwrap();
@@ -323,6 +323,7 @@ async fn placeholder_records_that_another_mirror_wrote_to_the_source_are_not_cop
                 .status(key)
                 .reason
                 .unwrap()
+                .facts
                 .contains("fillers from offset 10")
         );
     }

@@ -107,7 +107,7 @@ async fn the_recover_command_is_undone_only_by_a_topic_failure_that_comes_after_
         {
             entry.failed_at = vec![failed_at];
             entry.gate = TopicGate::Failed {
-                reason: "deleted".to_owned(),
+                reason: "deleted".to_owned().into(),
                 permanent: true,
             };
         }

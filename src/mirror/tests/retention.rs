@@ -5,6 +5,7 @@
 
 use super::*;
 use crate::example::SOURCE_TOPIC_ID;
+use truemirror_domain::reasons::Code;
 
 #[tokio::test(start_paused = true)]
 async fn filling_up_to_the_source_log_start_ends_if_the_destination_already_starts_there() {
@@ -64,7 +65,7 @@ async fn records_deleted_only_on_the_destination_fail_the_partition() {
         let partition = harness.partition(key);
         let failure = partition.state().failure();
         let reason = failure
-            .map(|failure| failure.reason.clone())
+            .map(|failure| failure.reason.to_string())
             .unwrap_or_default();
         assert_eq!(failure.is_some(), is_missed, "{start}: {reason}");
         if is_missed {
@@ -93,7 +94,7 @@ async fn the_log_start_offset_of_a_recreated_source_topic_is_not_mistaken_for_ex
 
         let failure = harness.partition(key).state().failure();
         let is_replaced =
-            failure.is_some_and(|failure| failure.reason.contains("source-topic-recreated"));
+            failure.is_some_and(|failure| failure.reason.is(Code::SourceTopicRecreated));
         assert_eq!(is_replaced, is_kept);
     }
 }

@@ -52,7 +52,7 @@ impl Harness {
     }
 
     fn reason(&self, key: PartitionKey) -> String {
-        self.status(key).reason.unwrap_or_default()
+        self.status(key).reason.unwrap_or_default().to_string()
     }
 }
 

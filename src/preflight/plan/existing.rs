@@ -12,7 +12,7 @@ use truemirror_coordinator::{Earlier, ReadModel};
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::repair_guard::no_permit;
 use truemirror_domain::gate::{Destruction, Passage};
-use truemirror_domain::reasons::with_command;
+use truemirror_domain::reasons::recover_command;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
@@ -309,10 +309,9 @@ async fn missing_permit(
     let words = no_permit(
         unpermitted_records,
         subject.clusters.map(|cluster| cluster.name()),
+        &recover_command(mirror, topic),
     );
-    Ok(Some(RepairBlocker::Fatal(with_command(
-        &words, mirror, topic,
-    ))))
+    Ok(Some(RepairBlocker::Fatal(words)))
 }
 
 /// The rows for a deletion or a truncation. Adds the topic to `restarts` unless the removal is

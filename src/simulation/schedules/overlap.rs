@@ -13,7 +13,6 @@ use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::{LeaderEpoch, ProducerId};
-use truemirror_wire::reason_text;
 
 use super::process::key;
 use super::{World, warnings};
@@ -167,7 +166,7 @@ impl World {
 
     fn has_failed_for_good(&self, damage: &Damage) {
         let recorded = self.operator.model().partition(&damage.key).unwrap();
-        let reason = reason_text::decode(recorded.error_message.as_deref().unwrap_or_default());
+        let reason = recorded.reason.clone().unwrap_or_default();
         assert!(
             recorded.has_failed_for_good()
                 && reason.is(Code::MisplacedAppend)

@@ -6,12 +6,11 @@ use std::sync::Arc;
 
 use tracing::error;
 use truemirror_domain::failback::recreate::{OnDivergence, PresentRepair, Repair, divergence};
-use truemirror_domain::reasons::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{Divergence, MirrorPartition, PartitionValue};
 use truemirror_domain::types::TopicId;
-use truemirror_wire::reason_text;
 
 use super::context::Context;
 use super::step_error::StepError;
@@ -40,10 +39,6 @@ pub(super) async fn partition_states(
     Ok(states)
 }
 
-fn recorded_reason(value: &PartitionValue) -> Reason {
-    reason_text::decode(value.error_message.as_deref().unwrap_or_default())
-}
-
 /// Returns the reason that a diverged partition should show, given the current `on_divergence`
 /// policy and the state of the `repair`.
 pub(super) fn present_reason(
@@ -58,7 +53,8 @@ pub(super) fn present_reason(
         policy: context.settings.on_divergence,
         repair,
     };
-    present.reason(recorded_reason(value), value.divergence)
+    let recorded = value.reason.as_deref().cloned().unwrap_or_default();
+    present.reason(recorded, value.divergence)
 }
 
 /// Returns the reason that the partition should show, if the stored one has a different remedy,
@@ -70,7 +66,7 @@ pub(super) fn changed_reason(
     repair: Repair<'_>,
 ) -> Option<Reason> {
     let present = present_reason(context, topic, value, repair);
-    let is_recorded = value.error_message.is_some() && present == recorded_reason(value);
+    let is_recorded = value.reason.as_deref() == Some(&present);
     (!is_recorded).then_some(present)
 }
 
@@ -104,7 +100,7 @@ pub(super) async fn clear_divergence(
         };
         recorded
             .differs_in(topic_id)
-            .then(|| (Reason::without_code(reason), Some(waits)))
+            .then(|| (Reason::new(Code::AwaitsRepair, reason), Some(waits)))
     })
     .await
 }
@@ -152,7 +148,7 @@ async fn rewrite(
         let write = PartitionWrite {
             state: Some(PartitionState::Failed),
             expected_state_epoch: Some(value.state_epoch),
-            error_message: Some(reason_text::encode(&reason).into()),
+            reason: Some(Arc::new(reason)),
             divergence,
             retry_attempt: Some(-1),
             ..PartitionWrite::default()

@@ -15,7 +15,6 @@ use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::RequestError;
 use truemirror_removal::Unknown;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::reason_text;
 
 use crate::access::acl_error::AclError;
 use crate::configs::final_changes::PlanError;
@@ -48,7 +47,7 @@ impl StepError {
     pub(super) fn text(&self) -> String {
         match self {
             Self::Unreached(message) | Self::Waiting(message) => message.clone(),
-            Self::Refused(reason) => reason_text::encode(reason),
+            Self::Refused(reason) => reason.to_string(),
         }
     }
 }

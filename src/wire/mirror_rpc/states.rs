@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::types::TopicId;
 
 use crate::error_code::ErrorCode;
@@ -95,7 +96,7 @@ wire_struct! {
         /// state; -1 if there is no state.
         1000 => state_epoch: i32 [0..] = -1,
         /// Ours: why the partition is FAILED, or the message for `error_code`.
-        1001 => error_message: Option<Arc<str>> [0..],
+        1001 => reason: Option<Arc<Reason>> [0..],
         /// Ours: the offset, exclusive, up to which the partition was mirrored when it was stopped,
         /// or -1.
         1002 => last_mirror_offset: i64 [0..] = -1,
@@ -166,7 +167,7 @@ wire_struct! {
         /// succeed; -1: any.
         1000 => state_epoch: i32 [0..] = -1,
         /// Ours: why the partition is FAILED.
-        1001 => error_message: Option<Arc<str>> [0..],
+        1001 => reason: Option<Arc<Reason>> [0..],
         /// Ours: the offset, exclusive, up to which the partition was mirrored; -1: unchanged.
         1002 => last_mirror_offset: i64 [0..] = -1,
         /// Ours: the destination's records below this offset were there before the mirror started;
@@ -178,7 +179,7 @@ wire_struct! {
         /// itself.
         1005 => retry_attempt: i16 [0..] = -2,
         /// Ours: the id of the destination topic, if it differs from its source. It is sent
-        /// together with `error_message`. All zero: none.
+        /// together with `reason`. All zero: none.
         1006 => diverged_topic_id: TopicId [0..],
         /// Ours: the first offset there that differs from the source; -1: only another partition
         /// differs.

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::types::{BrokerId, ProducerId, TopicId};
 
 use super::epochs::EpochForecast;
@@ -239,8 +240,8 @@ wire_struct! {
         state_value: Arc<str> [0..],
         /// The number of retries in a row; -1: there is no retry.
         retry_attempt: i16 [0..],
-        /// Why the partition is FAILED.
-        error_message: Option<Arc<str>> [0..],
+        /// Why the partition is FAILED or waits. The KIP calls it ErrorMessage.
+        reason: Option<Arc<Reason>> [0..],
     }
     tagged {
         /// Ours: milliseconds since the destination last had everything below the source's last

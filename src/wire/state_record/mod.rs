@@ -53,6 +53,7 @@ mod tests {
     use truemirror_domain::access::acls::example_rule as rule;
     use truemirror_domain::failback::history::History;
     use truemirror_domain::fill::FillStage;
+    use truemirror_domain::reasons::Reason;
     use truemirror_domain::side::BySide;
     use truemirror_domain::state_topic::source_watch::{
         LateProducer, SourceWatch, WatchedPartition,
@@ -113,7 +114,7 @@ mod tests {
                     state: PartitionState::Failed,
                     previous_state: PartitionState::Mirroring,
                     retry_attempt: -1,
-                    error_message: Some("why".into()),
+                    reason: Some(Reason::without_code("why").into()),
                     state_epoch: 9,
                     adopted_end: 100,
                     producer_generation: 2,

@@ -24,6 +24,7 @@ use super::{commands, notes};
 use crate::bounded::{EncodeError, Reader, Writer};
 use crate::group_record::{self, COMMITS, CONFIGS, INHERITED};
 use crate::history_record::HistoryFields;
+use crate::reason_text;
 use crate::schema::Field;
 use crate::switch_record::SwitchFields;
 use crate::watch_record::SourceWatchFields;
@@ -125,7 +126,10 @@ fn partition_fields(value: &PartitionValue) -> PartitionFields {
         state: value.state.number(),
         previous_state: value.previous_state.number(),
         retry_attempt: value.retry_attempt,
-        error_message: value.error_message.clone(),
+        error_message: value
+            .reason
+            .as_deref()
+            .map(|reason| reason_text::encode(reason).into()),
         state_epoch: value.state_epoch,
         adopted_below: value.adopted_end,
         producer_generation: value.producer_generation,
@@ -139,15 +143,20 @@ fn partition_fields(value: &PartitionValue) -> PartitionFields {
 }
 
 fn partition_value(fields: PartitionFields) -> Result<StateValue, StateRecordError> {
+    let divergence = divergence(fields.diverged_topic_id, fields.diverged_at);
+    let reason = fields
+        .error_message
+        .map(|text| Arc::new(reason_text::decode_failure(&text, divergence)));
+
     Ok(StateValue::Partition(PartitionValue {
         state: state_of(fields.state)?,
         previous_state: state_of(fields.previous_state)?,
         retry_attempt: fields.retry_attempt,
-        error_message: fields.error_message,
+        reason,
         state_epoch: fields.state_epoch,
         adopted_end: fields.adopted_below,
         producer_generation: fields.producer_generation,
-        divergence: divergence(fields.diverged_topic_id, fields.diverged_at),
+        divergence,
         data_loss: data_loss(fields.gap_from, fields.gap_end, fields.uncertain_from),
         fill_stage: FillStage::from_number(fields.fill_stage),
     }))

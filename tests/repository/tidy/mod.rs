@@ -12,7 +12,7 @@ use regex::Regex;
 use truemirror_config::Config;
 use truemirror_domain::reasons::Code;
 
-use self::source::{code, files, module, report, root};
+use self::source::{code, code_text, files, module, report, root};
 
 /// The parts of `std` that pure crates must not use. Their manifests keep other crates out.
 const IMPURE: &[&str] = &[
@@ -66,6 +66,11 @@ fn each_readiness_finding_code_is_covered_by_a_test() {
     let (tests, rules): (Vec<_>, Vec<_>) = files("src/readiness/rules", ".rs")
         .into_iter()
         .partition(|(name, _)| name.contains("/tests/"));
+    let rules = Vec::from_iter(
+        rules
+            .into_iter()
+            .map(|(name, text)| (name, code_text(&text))),
+    );
     let outputs = files("src/simulation/situations/outputs", ".txt");
     let has = |files: &[(String, String)], words: String| {
         files.iter().any(|(_, text)| text.contains(&words))

@@ -229,7 +229,7 @@ impl Topics {
     async fn failed(&mut self, topic: &str) -> (String, bool) {
         let entry = self.gate(topic, |gate| matches!(gate, TopicGate::Failed { .. }));
         match entry.await.gate {
-            TopicGate::Failed { reason, permanent } => (reason, permanent),
+            TopicGate::Failed { reason, permanent } => (reason.to_string(), permanent),
             gate => panic!("{gate:?}"),
         }
     }
@@ -455,7 +455,7 @@ async fn a_destination_topic_with_more_partitions_is_rejected_until_the_counts_m
     topics.hold_wanted.send((&*topic).into()).await.unwrap();
     // The topic is rejected again. The earlier request must not cause it to be held later.
     grow(source, &topic, 4).await;
-    let refused_again = |gate: &TopicGate| matches!(gate, TopicGate::Failed { reason, .. } if reason.contains("has 4"));
+    let refused_again = |gate: &TopicGate| matches!(gate, TopicGate::Failed { reason, .. } if reason.facts.contains("has 4"));
     topics.gate(&topic, refused_again).await;
     grow(source, &topic, 5).await;
     let entry = topics.unheld(&topic).await;

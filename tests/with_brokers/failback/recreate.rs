@@ -130,7 +130,7 @@ async fn recreating_a_topic_under_load_removes_another_producers_record_and_resu
     daemon
         .wait_until("the reason is shown", |status| {
             is_in(status, &topic, 1, "FAILED")
-                && reason(status, &topic, 1).contains("is to be deleted and mirrored again")
+                && reason(status, &topic, 1).contains("the repair recreates the destination topic")
                 && reason(status, &topic, 0).contains("another partition of the topic differs")
         })
         .await;

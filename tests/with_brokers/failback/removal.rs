@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 use serde_json::{Value, json};
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicId;
@@ -40,7 +41,7 @@ use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end_of, produce, stop_and_time, wait_in};
 
 const RECREATE: &str = "[mirror.policy]\non_divergence = \"recreate\"\n";
-pub(super) const BLOCKED_MESSAGE: &str = "truemirror waits at an obstacle";
+pub(super) const BLOCKED_MESSAGE: &str = "the repair is waiting";
 
 pub(super) fn recreating(source: &KafkaCluster, destination: &KafkaCluster, topic: &str) -> String {
     config(
@@ -264,7 +265,13 @@ async fn a_topic_is_kept_if_a_second_comparison_does_not_confirm_its_divergence(
     let before = topic_id(destination, &topic).await;
     let verdict = WriteMirrorStatesPartition {
         state: PartitionState::Failed.number(),
-        error_message: Some("records were deleted on the destination".into()),
+        reason: Some(
+            Reason::new(
+                Code::CopyRecordsDeleted,
+                "records were deleted on the destination",
+            )
+            .into(),
+        ),
         diverged_topic_id: before,
         diverged_at: 0,
         retry_attempt: -1,

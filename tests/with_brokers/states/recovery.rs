@@ -18,6 +18,7 @@ use kafka_protocol::records::{
 use serde_json::Value;
 use tokio::time::Instant;
 use truemirror_domain::address::Address;
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{PartitionValue, StateKey, StateValue};
 use truemirror_kafka::network::peer::Peers;
@@ -189,7 +190,7 @@ async fn a_state_batch_larger_than_the_fetch_size_is_loaded() {
                 state: PartitionState::Failed,
                 previous_state: PartitionState::Mirroring,
                 retry_attempt: -1,
-                error_message: Some(words.as_str().into()),
+                reason: Some(Reason::without_code(&words).into()),
                 state_epoch: index + 1,
                 ..PartitionValue::default()
             };
@@ -220,7 +221,7 @@ async fn a_state_batch_larger_than_the_fetch_size_is_loaded() {
     for one in found {
         let wanted = (PartitionState::Failed.number(), one.partition_index + 1);
         assert_eq!((one.state, one.state_epoch), wanted, "{one:?}");
-        assert_eq!(one.error_message.as_deref(), Some(&*words));
+        assert_eq!(one.reason.as_deref(), Some(&Reason::without_code(&words)));
     }
 }
 

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_wire::mirror_rpc::DescribedMirrorTopic;
 use truemirror_wire::switch_record::SwitchResult;
@@ -40,7 +41,7 @@ async fn site(
 
 fn many_topics(state: &str, reason: Option<&str>) -> Vec<DescribedMirrorTopic> {
     let mut only = partition(0, state);
-    only.error_message = reason.map(Into::into);
+    only.reason = reason.map(|facts| Reason::without_code(facts).into());
     (100..400)
         .map(|number| topic(&format!("t{number}"), vec![only.clone()]))
         .collect()

@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use truemirror_config::Limits;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::BrokerId;
 use truemirror_host::Listener;
@@ -48,6 +49,8 @@ pub(super) struct Script {
     is_reading_states: bool,
     /// The search for applications that keep their offsets outside Kafka never ends.
     is_search_stuck: bool,
+    /// The process refuses to describe the results of a failover.
+    refuses_results: bool,
     asked: Vec<String>,
 }
 
@@ -211,7 +214,10 @@ impl Service for Scripted {
         DescribeCopiesResponse::default()
     }
 
-    async fn describe_stops(&self, _: DescribeStopsRequest) -> DescribeStopsResponse {
+    async fn describe_stops(&self, request: DescribeStopsRequest) -> DescribeStopsResponse {
+        if self.0.lock().unwrap().refuses_results && !request.only_progress {
+            return DescribeStopsResponse::refused(ErrorCode::UNKNOWN_SERVER_ERROR, None);
+        }
         DescribeStopsResponse::default()
     }
 
@@ -374,7 +380,9 @@ async fn three(listeners: &mut Listeners) -> (SocketAddr, Scripted) {
     };
     let failed = DescribedMirrorPartition {
         retry_attempt: -1,
-        error_message: Some("changed by another writer at offset 7".into()),
+        reason: Some(
+            Reason::new(Code::ForeignWriter, "changed by another writer at offset 7").into(),
+        ),
         state_epoch: 9,
         ..partition(2, "FAILED")
     };
@@ -441,8 +449,8 @@ async fn describe_merges_the_responses_of_all_members_and_reports_unreachable_on
     );
     assert_eq!(
         table[3].join(" "),
-        "east orders 2 unknown unknown unknown unknown FAILED - changed by another writer at \
-         offset 7; waiting for truemirror recover --mirror east --topics orders"
+        "east orders 2 unknown unknown unknown unknown FAILED - [foreign-writer] changed by another \
+         writer at offset 7; waiting for truemirror recover --mirror east --topics orders"
     );
     let rest: Vec<&str> = outcome.stdout.lines().skip(5).collect();
     assert_eq!(
@@ -520,7 +528,7 @@ async fn describe_can_filter_by_failed_state_and_by_topic() {
     );
     assert_eq!(
         table[1].join(" "),
-        "east orders 2 NonRetryable - changed by another writer at offset 7"
+        "east orders 2 NonRetryable - [foreign-writer] changed by another writer at offset 7"
     );
     for (arguments, stdout) in [
         (
@@ -881,12 +889,18 @@ async fn stop_does_not_report_writable_topics_while_the_process_is_loading_its_s
     let (server, service) = listeners.start().await;
     service.0.lock().unwrap().describe.mirrors = vec![mirror("east", vec![])];
 
-    for (is_reading_states, code, words) in [
-        (true, 1, "still reading the state topic"),
-        (false, 0, "1 topic writable"),
-        (false, 0, "WARNING: the result of the failover is unknown"),
+    for (is_reading_states, refuses_results, code, words) in [
+        (true, false, 1, "still reading the state topic"),
+        (false, false, 0, "1 topic writable"),
+        (
+            false,
+            true,
+            0,
+            "WARNING: the result of the failover is unknown",
+        ),
     ] {
         service.0.lock().unwrap().is_reading_states = is_reading_states;
+        service.0.lock().unwrap().refuses_results = refuses_results;
         let arguments = "stop --mirror east --topics orders --yes --wait --timeout 3s";
         let outcome = run(server, arguments).await;
 

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Dispatch;
 use tracing::level_filters::LevelFilter;
 use truemirror_config::Limits;
+use truemirror_domain::reasons::Reason;
 use truemirror_host::Listener;
 use truemirror_metrics::Metrics;
 use truemirror_server::{ListenerOptions, ListenerSecurity, Service, serve};
@@ -974,7 +975,7 @@ async fn a_second_implementation_reads_and_writes_states_with_python() {
                 partition(0, 2, 5),
                 WriteMirrorStatesPartition {
                     state_epoch: 3,
-                    error_message: Some("why".into()),
+                    reason: Some(Reason::without_code("why").into()),
                     ..partition(1, 7, -1)
                 },
             ],

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::types::{BrokerId, ProducerId, TopicId};
 use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use truemirror_wire::bounded::Reader;
@@ -714,7 +715,7 @@ fn describe_cluster_mirrors_matches_its_golden_bytes() {
                             lag: 2,
                             state_value: "MIRRORING".into(),
                             retry_attempt: 0,
-                            error_message: None,
+                            reason: None,
                             lag_ms: 1_000,
                             undecided_records: 4,
                             source_log_start_offset: 16,
@@ -729,7 +730,7 @@ fn describe_cluster_mirrors_matches_its_golden_bytes() {
                             partition_index: 1,
                             state_value: "FAILED".into(),
                             retry_attempt: -1,
-                            error_message: Some("why".into()),
+                            reason: Some(Reason::without_code("why").into()),
                             ..DescribedMirrorPartition::default()
                         },
                     ],
@@ -883,7 +884,7 @@ fn read_mirror_states_matches_its_golden_bytes() {
                         previous_state: 16,
                         retry_attempt: 0,
                         state_epoch: -1,
-                        error_message: None,
+                        reason: None,
                         last_mirror_offset: -1,
                         adopted_below: -1,
                         producer_generation: 0,
@@ -902,7 +903,7 @@ fn read_mirror_states_matches_its_golden_bytes() {
                         previous_state: 2,
                         retry_attempt: 3,
                         state_epoch: 17,
-                        error_message: Some("why".into()),
+                        reason: Some(Reason::without_code("why").into()),
                         last_mirror_offset: 256,
                         adopted_below: 10,
                         producer_generation: 1,
@@ -972,7 +973,7 @@ fn write_mirror_states_matches_its_golden_bytes() {
                         last_mirror_epoch: -1,
                         state: 2,
                         state_epoch: -1,
-                        error_message: None,
+                        reason: None,
                         last_mirror_offset: -1,
                         adopted_below: -1,
                         producer_generation: -1,
@@ -989,7 +990,7 @@ fn write_mirror_states_matches_its_golden_bytes() {
                         last_mirror_epoch: 9,
                         state: 7,
                         state_epoch: 17,
-                        error_message: Some("why".into()),
+                        reason: Some(Reason::without_code("why").into()),
                         last_mirror_offset: 256,
                         adopted_below: 10,
                         producer_generation: 1,

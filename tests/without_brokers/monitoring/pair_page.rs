@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::{PairStatus, Status};
 use truemirror_http::{Access, ReportSource};
@@ -217,7 +218,8 @@ async fn one_failure_cause_is_shown_as_one_card_at_both_sites() {
         let partition = &mut site.status.mirrors[0].partitions[0];
         if name == "us" {
             partition.state = PartitionState::Failed;
-            partition.reason = Some("[source-topic-deleted] the topic is gone".to_owned());
+            partition.reason =
+                Some(Reason::new(Code::SourceTopicDeleted, "the topic is gone").into());
         }
         site.copying["partitions"]["by_state"] = json!({ "FAILED": 1, "MIRRORING": 4 });
         site.copying["findings"] = json!([{

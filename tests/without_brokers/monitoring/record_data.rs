@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_http::{Access, PeerResponse, ReportSource};
 use truemirror_kafka::record_format::describe;
 use truemirror_wire::records::Record;
@@ -20,10 +21,10 @@ async fn no_path_serves_the_data_of_a_record() {
         value: Some("a \"secret\" ".repeat(10).into()),
         headers: Vec::new(),
     };
-    let reason = format!("[records-differ] source has {}", describe(&record));
+    let reason = format!("source has {}", describe(&record));
 
     let mut status = healthy(1);
-    status.mirrors[0].partitions[0].reason = Some(reason.clone());
+    status.mirrors[0].partitions[0].reason = Some(Reason::new(Code::RecordsDiffer, &reason).into());
     let peer = PeerResponse {
         sidecar: "other".into(),
         mirrors: Err(reason.clone()),

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use truemirror_config::SecretSource;
+use truemirror_domain::reasons::{BlockedRepair, Code, Reason};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::{
     ClusterStatus, GroupStatus, HeldTopic, JobName, JobStatus, MemberStatus, MirrorStatus,
@@ -176,9 +177,8 @@ async fn html_in_names_and_reasons_is_escaped() {
     failed.state = PartitionState::Failed;
     failed.permanent = true;
     failed.lag_records = None;
-    failed.reason = Some(format!(
-        "source and destination differ at offset 17: {markup}"
-    ));
+    let facts = format!("source and destination differ at offset 17: {markup}");
+    failed.reason = Some(Reason::new(Code::RecordsDiffer, facts).into());
     let held = HeldTopic {
         topic: markup.into(),
         restored_configs: vec![(markup.into(), Some(markup.into()))],
@@ -218,10 +218,15 @@ async fn a_diverged_topic_blocked_by_a_missing_permission_gets_no_advice_to_dele
     let failed = &mut status.mirrors[0].partitions[0];
     failed.state = PartitionState::Failed;
     failed.permanent = true;
-    failed.reason = Some(
-        "source and destination differ at offset 17; truemirror waits at an obstacle: grant Create"
-            .to_owned(),
+    let difference = Reason::new(
+        Code::RecordsDiffer,
+        "source and destination differ at offset 17",
     );
+    let reason = Reason {
+        blocker: Some(Box::new(BlockedRepair::Waits("grant Create".to_owned()))),
+        ..difference.under_repair(Code::RepairWaits)
+    };
+    failed.reason = Some(reason.into());
     let page = opened(status, Access::default(), "").await;
     for words in ["What to do: </b>fix the cause", "Retry: automatic"] {
         assert!(page.contains(words), "{words} in {page}");
@@ -237,19 +242,25 @@ async fn slow_filling_of_empty_offsets_shows_a_remedy_and_fast_filling_shows_its
         let (state, reason) = match &*one.topic {
             "orders-0" => (
                 PartitionState::LogTruncation,
-                "waiting for the log cleaner on broker 2, which is stuck: it has removed no filler",
+                Reason::new(
+                    Code::CleanerStuck,
+                    "waiting for the log cleaner on broker 2, which is stuck: it has removed no filler",
+                ),
             ),
             "orders-1" => (
                 PartitionState::Mirroring,
-                "this gap takes control records, which are slow, because group g reads the topic",
+                Reason::new(
+                    Code::SlowGap,
+                    "this gap takes control records, which are slow, because group g reads the topic",
+                ),
             ),
             _ => (
                 PartitionState::LogTruncation,
-                "filling holes in bulk, 0 to 99: 75 left, about 30s",
+                Reason::without_code("filling holes in bulk, 0 to 99: 75 left, about 30s"),
             ),
         };
         one.state = state;
-        one.reason = Some(reason.to_owned());
+        one.reason = Some(reason.into());
         one.lag_seconds = Some(600.0);
     }
     let shown = shown(&opened(status, Access::default(), "#topic=orders-2").await);
@@ -327,8 +338,7 @@ async fn partitions_with_the_same_reason_are_grouped_and_get_complete_commands()
     for one in &mut status.mirrors[0].partitions {
         let topic = &*one.topic;
         let offset = one.partition;
-        let reason = match topic {
-            "orders-0" | "orders-1" => format!(
+        let facts = match topic { "orders-0" | "orders-1" => format!(
                 "the source removed offsets 0 to {offset}; then run truemirror recover --mirror eu-to-us --topics {topic}"
             ),
             "orders-2" | "orders-3" => format!("CreateTopics was refused: {}, or wait", acls(topic)),
@@ -339,7 +349,12 @@ async fn partitions_with_the_same_reason_are_grouped_and_get_complete_commands()
         if topic != "orders-5" {
             one.state = PartitionState::Failed;
         }
-        one.reason = Some(reason);
+        let reason = match topic {
+            "orders-0" | "orders-1" => Reason::new(Code::Gap, facts),
+            "orders-2" | "orders-3" => Reason::new(Code::TopicRequestRefused, facts),
+            _ => Reason::without_code(facts),
+        };
+        one.reason = Some(reason.into());
     }
     let page = opened(status, Access::default(), "#topic=orders-5").await;
     let shown = shown(&page);

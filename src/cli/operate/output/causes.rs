@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::types::TopicPartition;
 use truemirror_terminal::output::abridged;
 use truemirror_wire::mirror_rpc::{DescribedMirrorPartition, DescribedMirrorTopic};
-use truemirror_wire::reason_text;
 
 const NAMED_PARTITIONS: usize = 5;
 
@@ -40,20 +40,15 @@ pub(crate) fn by_cause<'d>(
     for topic in topics {
         for partition in topic.partitions.iter().filter(|one| is_concerned(one)) {
             let state = &*partition.state_value;
-            let reason = partition.error_message.as_deref();
-            let code_or_text = reason.map(|text| {
-                reason_text::decode(text)
-                    .code_name()
-                    .unwrap_or(text)
-                    .to_owned()
-            });
+            let reason = partition.reason.as_deref();
+            let code_or_text = reason.map(|reason| reason.code_name().unwrap_or(&reason.facts));
 
             let cause = causes
                 .entry((state, code_or_text))
                 .or_insert_with(|| Cause {
                     partitions: Vec::new(),
                     state,
-                    reason: reason.map(reason_text::reword),
+                    reason: reason.map(Reason::to_string),
                 });
             cause.partitions.push(TopicPartition::of(
                 &topic.topic_name,

@@ -11,7 +11,6 @@ use truemirror_terminal::output::to_json;
 use truemirror_wire::mirror_rpc::{
     DescribedMirrorJob, DescribedMirrorTopic, MirrorRemovals, MirrorTopicResult, TopicRemoval,
 };
-use truemirror_wire::reason_text;
 
 use super::list::Summary;
 use super::show::{Row, desired_state_name, known_duration};
@@ -168,8 +167,7 @@ pub(crate) fn partitions(rows: &[Row<'_>]) -> String {
 
 fn partition<'g>(row: &'g Row<'_>) -> PartitionJson<'g> {
     let partition = row.partition;
-    let reason = partition.error_message.as_deref().map(reason_text::decode);
-    let reason = reason.as_ref();
+    let reason = partition.reason.as_deref();
     let held_configs = row
         .topic
         .held_configs

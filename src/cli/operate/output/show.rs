@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use indicatif::HumanCount;
 use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
-use truemirror_domain::reasons::{Reason, with_command};
+use truemirror_domain::reasons::{Reason, recover_command};
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::source_watch::LateWrites;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -16,7 +16,6 @@ use truemirror_terminal::output::{counted, plain_table};
 use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
 };
-use truemirror_wire::reason_text;
 
 use crate::operate::arguments::DescribeFlags;
 use crate::operate::connection::members::{MergedDescriptions, Unresponsive};
@@ -200,7 +199,7 @@ impl Description<'_> {
                     "WARNING: {}; truemirror does not mirror them",
                     writes.in_words(clusters.source, "switch or failover")
                 ));
-                let recover = with_command("truemirror recover", &row.mirror.mirror_name, name);
+                let recover = recover_command(&row.mirror.mirror_name, name);
                 line(&format!(
                     "move the producers to {}, then dismiss this warning: {recover}",
                     clusters.destination
@@ -338,8 +337,8 @@ pub(crate) fn restored_configs(topic: &DescribedMirrorTopic) -> String {
 
 /// Returns the failure reason of a partition if a repair will resolve it, that is, if the diverged
 /// topic will be truncated or recreated. Such a partition needs no `recover`.
-fn repair_of(row: &Row<'_>) -> Option<Reason> {
-    let reason = reason_text::decode(row.partition.error_message.as_deref()?);
+fn repair_of<'d>(row: &Row<'d>) -> Option<&'d Reason> {
+    let reason = row.partition.reason.as_deref()?;
     reason.code()?.rules().ends_by_repair.then_some(reason)
 }
 
@@ -349,16 +348,15 @@ fn reason(row: &Row<'_>) -> String {
         Some(repair) if repair.is_repaired_automatically() => {
             return "the repair runs automatically".to_owned();
         }
-        Some(repair) => return reason_text::reword(&reason_text::encode(&repair)),
+        Some(repair) => return repair.to_string(),
         None => {}
     }
 
     let partition = row.partition;
     let state = state_of(partition);
-    let message = partition.error_message.as_deref();
-    let mut parts = vec![reason_text::reword(
-        message.unwrap_or_else(|| state_description(state)),
-    )];
+    let reason = partition.reason.as_deref();
+    let mut parts =
+        vec![reason.map_or_else(|| state_description(state).to_owned(), Reason::to_string)];
 
     if state == PartitionState::Failed {
         parts.push(retry_text(row));
@@ -390,7 +388,7 @@ fn retry_text(row: &Row<'_>) -> String {
 }
 
 fn waits_for_recover(mirror: &str, topic: &str) -> String {
-    with_command("waiting for truemirror recover", mirror, topic)
+    format!("waiting for {}", recover_command(mirror, topic))
 }
 
 fn summary(rows: &[Row<'_>]) -> String {
@@ -474,7 +472,10 @@ fn failure_table(rows: &[Row<'_>]) -> String {
             partition.partition_index.to_string(),
             retry,
             next,
-            reason_text::reword(partition.error_message.as_deref().unwrap_or("-")),
+            partition
+                .reason
+                .as_deref()
+                .map_or_else(|| "-".to_owned(), Reason::to_string),
         ]);
     }
 
@@ -505,6 +506,7 @@ pub(crate) fn unreachable_source_line(mirror: &DescribedMirror, source: &str) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+    use truemirror_domain::reasons::Code;
 
     fn named(mirror: &str, topic: &str) -> (DescribedMirror, DescribedMirrorTopic) {
         let mirror = DescribedMirror {
@@ -521,19 +523,19 @@ mod tests {
     #[test]
     fn each_state_shows_its_reason() {
         let base = DescribedMirrorPartition::default;
-        let failed = |reason: &str| DescribedMirrorPartition {
+        let failed = |code| DescribedMirrorPartition {
             state_value: "FAILED".into(),
-            error_message: Some(reason.into()),
+            reason: Some(Reason::new(code, "x").into()),
             retry_attempt: -1,
             ..base()
         };
         for (partition, wanted) in [
-            (failed("[recreating] x"), "the repair runs automatically"),
-            (failed("[repair-waits] x"), "[repair-waits] x"),
+            (failed(Code::Recreating), "the repair runs automatically"),
+            (failed(Code::RepairWaits), "[repair-waits] x"),
             (
                 DescribedMirrorPartition {
                     state_value: "FAILED".into(),
-                    error_message: Some("foreign writer".into()),
+                    reason: Some(Reason::without_code("foreign writer").into()),
                     retry_attempt: -1,
                     ..base()
                 },
@@ -542,7 +544,7 @@ mod tests {
             (
                 DescribedMirrorPartition {
                     state_value: "FAILED".into(),
-                    error_message: Some("no leader".into()),
+                    reason: Some(Reason::without_code("no leader").into()),
                     retry_attempt: 2,
                     next_retry_ms: 4_100,
                     ..base()

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use truemirror_domain::reasons::Code;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_kafka::network::connect::Address;
@@ -13,7 +13,6 @@ use truemirror_kafka::network::dial::Secured;
 use truemirror_readiness::SwitchVerdict;
 use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
-use truemirror_wire::reason_text;
 
 use crate::operate::connection::members::address_of;
 use crate::operate::connection::server::{OperateError, Server, ServerArgs, secured};
@@ -249,8 +248,9 @@ pub(crate) fn aborted_text(mirror: &str, clusters: &Clusters, switch: &SwitchVal
         ""
     };
 
-    let stored = reason_text::decode(switch.reason.as_deref().unwrap_or("the reason is unknown"));
-    let reason = reason_text::reword(&stored.message());
+    let unknown = Reason::without_code("the reason is unknown");
+    let stored = switch.reason.as_deref().unwrap_or(&unknown);
+    let reason = stored.message();
     let mut remedy = String::new();
     let mirroring = if stored.is(Code::TopicPaused) {
         remedy = format!("To mirror them again, run: truemirror resume --mirror {mirror} --all\n");
@@ -334,16 +334,16 @@ mod tests {
 
     #[test]
     fn an_aborted_switch_says_mirroring_continues_unless_topics_are_paused_or_stopped() {
-        for (state, words) in [
+        for (code, words) in [
             (
-                "is paused; resume it first",
+                Code::TopicPaused,
                 "run: truemirror resume --mirror east --all",
             ),
-            ("was stopped by another command", "no longer mirrored"),
-            ("is FAILED", "Mirroring continues"),
+            (Code::TopicStopped, "no longer mirrored"),
+            (Code::AwaitsRepair, "Mirroring continues"),
         ] {
             let switch = SwitchValue {
-                reason: Some(format!("topic orders {state}").into()),
+                reason: Some(Reason::new(code, "topic orders").into()),
                 ..SwitchValue::default()
             };
             let text = aborted_text("east", &Clusters::example(), &switch);

@@ -482,7 +482,7 @@ impl World {
             Effect::Compare { log_end_offset } => {
                 let comparison = match self.first_difference() {
                     Some(offset) if offset < log_end_offset => Comparison::Differs {
-                        reason: format!("differs at {offset}"),
+                        reason: format!("differs at {offset}").into(),
                         offset: Some(offset),
                     },
                     _ => Comparison::Equal,

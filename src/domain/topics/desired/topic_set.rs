@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::reasons::Reason;
 use crate::records::align::CommonRecords;
 use crate::state_topic::state::PartitionState;
 use crate::state_topic::values::PartitionValue;
@@ -95,7 +96,7 @@ pub struct RefusedPartitions {
     /// Their indexes.
     pub partitions: Range<i32>,
     /// The cause and the remedy.
-    pub reason: String,
+    pub reason: Reason,
 }
 
 /// The progress of preparing a topic.
@@ -110,7 +111,7 @@ pub enum TopicGate {
     /// its cause is gone.
     Failed {
         /// The cause and the remedy.
-        reason: String,
+        reason: Reason,
         /// True if an operator must act.
         permanent: bool,
     },

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use truemirror_domain::assign::offers::{Offer, Paths, Target};
 use truemirror_domain::failover::observation::Observation;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::Side::{Destination, Source};
 use truemirror_domain::state_topic::differences::DifferenceKind as Kind;
@@ -349,7 +350,8 @@ fn records_saved_by_a_repair_need_action_until_they_are_sent_to_the_active_clust
             "an early rescue at its limit",
             |scene| {
                 scene.partition.state = PartitionState::Failed;
-                scene.partition.error_message = Some("[repair-given-up] no approval".into());
+                scene.partition.reason =
+                    Some(Reason::new(Code::RepairGivenUp, "no approval").into());
                 scene.note_about(
                     RESCUE,
                     Note::EarlyRescue(EarlyRescue {
@@ -381,7 +383,7 @@ fn the_mirrored_offset_count_is_unknown_if_a_log_cannot_be_read() {
 #[test]
 fn a_partition_with_growing_lag_needs_action() {
     let partition = DescribedMirrorPartition {
-        error_message: Some("[slow-transactions] too many".into()),
+        reason: Some(Reason::new(Code::SlowTransactions, "too many").into()),
         ..DescribedMirrorPartition::default()
     };
     let topic = DescribedMirrorTopic {

@@ -313,7 +313,7 @@ impl Scene {
         let noted = NotedDifference {
             is_lasting: true,
             noted_ms: 0,
-            detail: "detail".to_owned(),
+            detail: "detail".to_owned().into(),
         };
 
         let key = NoteKind::Differences.of_mirror(&"m".into());

@@ -18,7 +18,6 @@ use truemirror_domain::topics::unmirrored::Survivor;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::logs::lacks_partition;
 use truemirror_kafka::cluster::Metadata;
-use truemirror_wire::reason_text;
 
 /// Why a topic is not ready. Findings of the same severity are sorted in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -217,16 +216,9 @@ impl TopicFacts<'_> {
     }
 
     fn failure(&self, key: &MirrorPartition, value: &PartitionValue) -> Problem {
-        let text = value.error_message.as_deref();
-        let reason = reason_text::decode(text.unwrap_or("the reason is unknown"));
-
-        // In the last stage of a repair, a partition is still FAILED, but no longer has an offset
-        // at which the logs differ, and its reason has no code.
-        let is_repaired = reason.label.is_none()
-            && value
-                .divergence
-                .is_some_and(|divergence| divergence.offset < 0);
-        let cause = if is_repaired || reason.is_repaired_automatically() {
+        let recorded = value.reason.as_deref().cloned();
+        let reason = recorded.unwrap_or_else(|| Reason::without_code("the reason is unknown"));
+        let cause = if reason.is_repaired_automatically() {
             UnreadyCause::Repairing
         } else {
             UnreadyCause::Failed(reason.code_name().map(str::to_owned))
@@ -235,7 +227,7 @@ impl TopicFacts<'_> {
         Problem {
             cause,
             detail: key.partition.to_string(),
-            reason: reason.with_command(self.mirror, self.name),
+            reason,
         }
     }
 
@@ -273,6 +265,7 @@ impl TopicFacts<'_> {
 #[cfg(test)]
 mod tests {
     use PartitionState::{Failed, Mirroring, Paused};
+    use truemirror_domain::reasons::Code;
     use truemirror_domain::types::{LeaderEpoch, TopicId};
     use truemirror_kafka::cluster::{PartitionMetadata, TopicMetadata};
     use truemirror_wire::error_code::ErrorCode;
@@ -319,7 +312,7 @@ mod tests {
         record: Option<TopicValue>,
         pair_record: Option<TopicValue>,
         states: Vec<PartitionState>,
-        reasons: [Option<&'static str>; 2],
+        reasons: [Option<Reason>; 2],
         source: Option<Metadata>,
         destination: Option<Metadata>,
     }
@@ -331,7 +324,7 @@ mod tests {
             record: record(DesiredState::Mirroring, ORIGINAL),
             pair_record: None,
             states: vec![Mirroring, Mirroring],
-            reasons: [None; 2],
+            reasons: [None, None],
             source: listing(ORIGINAL, 2),
             destination: listing(COPY, 2),
         };
@@ -343,7 +336,7 @@ mod tests {
         let partitions = (0..).zip(states).map(|(index, (state, reason))| {
             let value = PartitionValue {
                 state,
-                error_message: reason.map(Arc::from),
+                reason: reason.map(Arc::new),
                 ..PartitionValue::default()
             };
             (MirrorPartition::new(mirror, name, index), value)
@@ -408,19 +401,34 @@ mod tests {
     fn a_repair_needs_no_operator_unless_it_is_blocked_or_a_client_writes_to_the_standby() {
         let failed = |code: &str| UnreadyCause::Failed(Some(code.to_owned()));
 
+        let differs = Reason::new(Code::RecordsDiffer, "x");
+        let repair = |code, cause| Reason::new(cause, "x").under_repair(code);
+
         for (reason, expected) in [
-            ("[recreating] [records-differ] x", UnreadyCause::Repairing),
             (
-                "[truncating] [destination-ahead] x",
+                repair(Code::Recreating, Code::RecordsDiffer),
                 UnreadyCause::Repairing,
             ),
-            ("[recreating] [foreign-writer] x", failed("recreating")),
-            ("[repair-waits] [records-differ] x", failed("repair-waits")),
-            ("[records-differ] x", failed("records-differ")),
+            (
+                repair(Code::Truncating, Code::DestinationAhead),
+                UnreadyCause::Repairing,
+            ),
+            (
+                repair(Code::Recreating, Code::ForeignWriter),
+                failed("recreating"),
+            ),
+            (
+                repair(Code::RepairWaits, Code::RecordsDiffer),
+                failed("repair-waits"),
+            ),
+            (differs, failed("records-differ")),
         ] {
             let cause = cause_after(|case| {
                 case.states = vec![Failed, Failed];
-                case.reasons = [Some("[awaits-repair] x"), Some(reason)];
+                case.reasons = [
+                    Some(Reason::new(Code::AwaitsRepair, "x")),
+                    Some(reason.clone()),
+                ];
             });
             assert_eq!(cause, Some(expected), "{reason}");
         }

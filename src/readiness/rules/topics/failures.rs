@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use truemirror_domain::reasons::{BlockedRepair, Code, Label, Reason};
-use truemirror_wire::reason_text;
 
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::sites::processes::{has_no_process, run_step};
@@ -94,8 +93,7 @@ pub(crate) fn failure_finding(
             reason.facts.clone(),
             format!("{step}; truemirror then repairs {destination}, or asks for approval here"),
         ),
-        // Of the failure reasons in the state topic, only those for diverged logs have a separate
-        // remedy, so `remedy` identifies a divergence.
+        // The logs have diverged, and `on_divergence` allows no repair.
         _ if reason.remedy.is_some() && !reason.is(Code::RepairGivenUp) => {
             let repair = format!(
                 "do not delete the topic on {destination} manually: it may have records that \
@@ -121,7 +119,6 @@ pub(crate) fn failure_finding(
         _ => (reason.message(), recover),
     };
 
-    let cause = reason_text::reword(&cause);
     let text = format!(
         "mirroring of {} from {source} to {destination} has failed\n\
          {partition} is FAILED: {cause}",

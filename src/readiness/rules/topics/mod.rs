@@ -33,7 +33,6 @@ use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_domain::topics::unmirrored::Survivor;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::Metadata;
-use truemirror_wire::reason_text;
 
 use self::causes::{PlannedRole, Problem, TopicFacts, UnreadyCause};
 use self::hidden_topics::{HiddenTopics, hidden_topics};
@@ -359,12 +358,12 @@ fn check_copies(
 /// process that coordinates the mirror sees these errors directly, and saves them in the state
 /// topic for the other processes.
 fn preparation_errors(facts: &MirrorFacts<'_>) -> BTreeMap<Arc<str>, Reason> {
-    let error_of = |subject: &Subject, detail: &str| {
+    let error_of = |subject: &Subject, detail: &Reason| {
         let topic = subject
             .name
             .clone()
             .filter(|_| subject.kind == DifferenceKind::TopicFailed)?;
-        Some((topic, reason_text::decode(detail)))
+        Some((topic, detail.clone()))
     };
 
     if let Some(jobs) = &facts.measured.jobs {

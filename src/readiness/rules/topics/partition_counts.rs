@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
-use truemirror_wire::reason_text;
 
 use super::TopicSurvey;
 use super::causes::UnreadyCause;
@@ -57,7 +57,6 @@ pub(crate) fn count_partitions(
 }
 
 fn is_under_repair(record: &PartitionValue) -> bool {
-    let reason = record.error_message.as_deref().map(reason_text::decode);
-    record.state == PartitionState::Failed
-        && reason.is_some_and(|reason| reason.is_repaired_automatically())
+    let reason = record.reason.as_deref();
+    record.state == PartitionState::Failed && reason.is_some_and(Reason::is_repaired_automatically)
 }

@@ -4,7 +4,6 @@
 
 use truemirror_domain::reasons::Code;
 use truemirror_wire::mirror_rpc::DescribedMirror;
-use truemirror_wire::reason_text;
 
 use crate::verdict::{Finding, Severity};
 
@@ -13,8 +12,7 @@ pub fn growing_lag(mirror: &DescribedMirror) -> Option<Finding> {
     let mut slow = Vec::new();
     for topic in &mirror.topics {
         for partition in &topic.partitions {
-            let reason = partition.error_message.as_deref().map(reason_text::decode);
-            if let Some(reason) = reason
+            if let Some(reason) = &partition.reason
                 && reason.is(Code::SlowTransactions)
             {
                 let name = format!("{}-{}", topic.topic_name, partition.partition_index);

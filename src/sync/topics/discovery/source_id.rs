@@ -14,7 +14,6 @@ use truemirror_coordinator::copies::KEEP_PREFIX;
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::topics::desired::another_source;
 use truemirror_kafka::cluster::Metadata;
-use truemirror_wire::reason_text;
 
 use crate::topics::context::Context;
 use crate::topics::events::{Effect, Event};
@@ -78,7 +77,7 @@ impl SourceId {
         if let Some(reason) = other_source.or(other_prefix) {
             if self.halted.as_ref() != Some(&reason) {
                 error!(
-                    mirror = %context.mirror, reason = %reason_text::encode(&reason),
+                    mirror = %context.mirror, %reason,
                     "mirror halted"
                 );
                 self.halted = Some(reason.clone());

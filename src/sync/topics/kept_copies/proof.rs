@@ -17,7 +17,6 @@ use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_kafka::consumer_groups::readers::{Readers, reading_groups};
 use truemirror_removal::ClusterGroupOffsets;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::reason_text::is_repair_given_up;
 
 use crate::topics::context::Context;
 use crate::topics::step_error::{NO_REPLICATION_FACTOR, StepError, refused};
@@ -108,7 +107,7 @@ pub(super) fn surroundings(
     let model = context.states.model();
     let diverged = model.pick_partitions(&context.mirror, |value| {
         let has_diverged = value.state == PartitionState::Failed && value.divergence.is_some();
-        (has_diverged || is_repair_given_up(value)).then_some(())
+        (has_diverged || value.is_repair_given_up()).then_some(())
     });
 
     MirrorWideFacts {

@@ -30,6 +30,7 @@ use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::failback::recreate::{Inputs, Next, OnDivergence, Repair, divergence, next};
 use truemirror_domain::gate::Clearance;
 use truemirror_domain::names::abridged;
+use truemirror_domain::reasons::recover_command;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
@@ -40,7 +41,6 @@ use truemirror_kafka::admin::delete_topic;
 use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_removal::{ClusterGroupOffsets, Extent, GroupMoves, Subject, TopicComparison};
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::reason_text;
 
 use super::repair_facts::RepairFacts;
 use super::rescue::{RescueScope, save_records};
@@ -345,11 +345,12 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActionOutcome
     // standby proof and the gate are consulted again before the removal itself.
     prove_standby(context, topic).await?;
     if let Some(repair_guard) = Box::pin(repair_guard(context, topic, subject.states)).await? {
-        return Err(RepairError::Fatal(repair_guard.words()));
+        let recover = recover_command(&context.mirror, topic);
+        return Err(RepairError::Fatal(repair_guard.words(&recover)));
     }
 
     let reason = reasons::present_reason(context, topic, value, Repair::Unhindered);
-    let code = reason_text::code_name(&reason);
+    let code = reason.code_name();
     let reason = &reason.facts;
     let mirror = &context.mirror;
     let site = context.destination.name();

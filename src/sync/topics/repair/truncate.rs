@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 use truemirror_domain::failback::planner::Standby;
 use truemirror_domain::gate::Clearance;
+use truemirror_domain::reasons::recover_command;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::types::TopicId;
@@ -80,8 +81,8 @@ pub(crate) async fn check_later_steps(
 impl From<TakeoverError> for RepairError {
     fn from(failure: TakeoverError) -> Self {
         match failure {
-            TakeoverError::Retriable(message) => Self::Retriable(StepError::Waiting(message)),
             TakeoverError::Refused(message) => Self::Fatal(message),
+            retriable => Self::Retriable(StepError::Waiting(retriable.to_string())),
         }
     }
 }
@@ -111,7 +112,8 @@ pub(crate) async fn precheck_truncation(
         }
         return Err(RepairError::Fatal(format!(
             "partition {partition} has no end that only the destination has; set on_divergence = \
-             \"recreate\", then run truemirror recover"
+             \"recreate\", then run {}",
+            recover_command(&context.mirror, subject.name)
         )));
     }
 
@@ -173,8 +175,8 @@ pub(crate) async fn give_partitions_back(
     };
     match takeover.heal(std::slice::from_ref(topic)).await {
         Ok(()) => Ok(()),
-        Err(TakeoverError::Retriable(message)) => Err(StepError::Waiting(message)),
         Err(TakeoverError::Refused(message)) => Err(StepError::refusal(message)),
+        Err(retriable) => Err(StepError::Waiting(retriable.to_string())),
     }
 }
 

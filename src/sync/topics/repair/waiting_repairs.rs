@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::types::TopicId;
-use truemirror_wire::reason_text::is_repair_given_up;
 
 use super::early_rescue::rescue_early;
 use crate::topics::context::Context;
@@ -109,7 +108,7 @@ async fn rescue_until_decided(context: &Context, name: &Arc<str>, topic: &Waitin
             .filter_map(|index| context.partition(name, *index));
         context.coordinates()
             && context.record(name).is_none_or(|record| record.is_copied())
-            && states.all(|value| is_repair_given_up(&value))
+            && states.all(|value| value.is_repair_given_up())
     };
     let decided = async {
         while is_waiting() {

@@ -10,6 +10,7 @@ use truemirror_domain::failback::planner::{NoStandby, Plan, Standby};
 use truemirror_domain::failback::repair_guard::{RepairGuard, no_permit};
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::gate::{Clearance, Destruction, Passage, RescueDue};
+use truemirror_domain::reasons::recover_command;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::permit::{Approval, Grantor, RepairPermit};
@@ -59,7 +60,10 @@ pub(crate) async fn prove_standby(
         Err(NoStandby::NoCommand) if plan.new_topics == Direction::Conflict => Err(wait(
             "the pair has a conflict; truemirror status shows it".to_owned(),
         )),
-        Err(NoStandby::NoCommand) => Err(RepairError::Fatal(RepairGuard::NoCommand.words())),
+        Err(NoStandby::NoCommand) => {
+            let recover = recover_command(&context.mirror, topic);
+            Err(RepairError::Fatal(RepairGuard::NoCommand.words(&recover)))
+        }
         Err(NoStandby::Unread | NoStandby::NotCopied) => Err(wait(format!(
             "truemirror does not know yet that {} is the standby of this topic",
             pairing.names.destination
@@ -91,7 +95,12 @@ pub(crate) async fn ask_gate(
         Passage::AfterRescue(due) => Ok(AllowedRemoval::AfterRescue(due)),
         Passage::Closed => {
             let clusters = subject.clusters.map(|cluster| cluster.name());
-            Err(RepairError::Fatal(no_permit(unpermitted_records, clusters)))
+            let recover = recover_command(&context.mirror, subject.name);
+            Err(RepairError::Fatal(no_permit(
+                unpermitted_records,
+                clusters,
+                &recover,
+            )))
         }
     }
 }

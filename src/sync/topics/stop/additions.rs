@@ -152,7 +152,7 @@ fn outcome<'t>(
     let topic = topic.filter(|topic| !topic.is_busy())?;
     let entry = topic.entry();
     if let TopicGate::Failed { reason, .. } = &entry.gate {
-        return Some(Err(reason));
+        return Some(Err(&reason.facts));
     }
     if !topic.is_ready() || topic.states(context).any(|value| is_new(value.state)) {
         return None;
@@ -160,5 +160,5 @@ fn outcome<'t>(
     if entry.partitions >= listed {
         return Some(Ok(()));
     }
-    Some(Err(&entry.refused.as_ref()?.reason))
+    Some(Err(&entry.refused.as_ref()?.reason.facts))
 }

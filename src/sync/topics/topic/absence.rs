@@ -9,7 +9,6 @@ use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_domain::topics::desired::{TopicIdentity, compare_topic_ids};
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::cluster::TopicMetadata;
-use truemirror_wire::reason_text;
 
 use super::{Failure, Topic, write_states};
 use crate::topics::context::Context;
@@ -30,7 +29,7 @@ impl Absence {
         if value.state != PartitionState::Failed {
             return None;
         }
-        match reason_text::decode(value.error_message.as_deref()?).code()? {
+        match value.reason.as_ref()?.code()? {
             Code::TopicHidden => Some(Self::Hidden),
             Code::SourceTopicDeleted => Some(Self::Deleted),
             _ => None,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use truemirror_domain::failover::additions::is_new;
 use truemirror_domain::partition::write_failed;
-use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::reasons::{Code, Reason, recover_command};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::side::Side;
@@ -121,7 +121,12 @@ impl Topic {
             if !self.is_untouched(context) {
                 self.fail_if_wanted(
                     context,
-                    &recreated(Side::Source, known, found),
+                    &recreated(
+                        Side::Source,
+                        known,
+                        found,
+                        &recover_command(&context.mirror, &self.name),
+                    ),
                     Failure::Permanent,
                 );
                 return ListedIdentity::Other;
@@ -221,18 +226,23 @@ impl Topic {
                 return ListedIdentity::Same;
             }
             TopicIdentity::Deleted => {
-                let reason = "the destination topic was deleted while it was mirrored; to copy \
-                              it from the beginning, run truemirror recover";
-                self.fail(
-                    context,
-                    &Reason::new(Code::DestinationTopicReplaced, reason),
-                    Failure::Permanent,
+                let reason = Reason::new(
+                    Code::DestinationTopicReplaced,
+                    "the destination topic was deleted while it was mirrored",
                 );
+                let recover = recover_command(&context.mirror, &self.name);
+                let remedy = format!("to copy it from the beginning, run {recover}");
+                self.fail(context, &reason.with_remedy(remedy), Failure::Permanent);
             }
             TopicIdentity::Recreated { known, found } => {
                 self.fail_if_wanted(
                     context,
-                    &recreated(Side::Destination, known, found),
+                    &recreated(
+                        Side::Destination,
+                        known,
+                        found,
+                        &recover_command(&context.mirror, &self.name),
+                    ),
                     Failure::Permanent,
                 );
             }
@@ -517,7 +527,7 @@ fn is_recovered(value: &PartitionValue) -> bool {
         && value.retry_attempt == 0
 }
 
-fn recreated(side: Side, known: TopicId, found: TopicId) -> Reason {
+fn recreated(side: Side, known: TopicId, found: TopicId, recover: &str) -> Reason {
     let code = match side {
         Side::Source => Code::SourceTopicRecreated,
         Side::Destination => Code::DestinationTopicReplaced,
@@ -529,9 +539,8 @@ fn recreated(side: Side, known: TopicId, found: TopicId) -> Reason {
              {known} to {found}"
         ),
     )
-    .with_remedy(
-        "to copy the source's topic, first save the records of the destination topic, then \
-             delete it and run truemirror recover; to keep the destination topic instead, run \
-             truemirror failover",
-    )
+    .with_remedy(format!(
+        "to copy the source's topic, first save the records of the destination topic, then delete \
+         it and run {recover}; to keep the destination topic instead, run truemirror failover"
+    ))
 }

@@ -22,7 +22,6 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
 use truemirror_domain::topics::desired::{TopicEntry, TopicGate};
 use truemirror_domain::types::TopicId;
-use truemirror_wire::reason_text;
 
 pub(super) use self::absence::Absence;
 pub(super) use self::event::{FollowUp, TopicEvent};
@@ -238,25 +237,23 @@ impl Topic {
     /// Fails the topic because the source is a different cluster. The reason has already been
     /// logged, once for all topics.
     fn halt(&mut self, context: &Context, reason: &Reason) {
-        self.logged = Some(reason_text::encode(reason));
+        self.logged = Some(reason.to_string());
         self.fail(context, reason, Failure::Permanent);
     }
 
     fn fail(&mut self, context: &Context, reason: &Reason, failure: Failure) {
-        let reason = reason.clone().with_command(&context.mirror, &self.name);
-        self.log_failure(context, &reason, failure);
-        self.close_gate(context, &reason, failure);
+        self.log_failure(context, reason, failure);
+        self.close_gate(context, reason, failure);
     }
 
     /// Like `fail`, but logs nothing if mirroring of the topic is being stopped by a switch or
     /// failover. It does not need its source any more, and may be mirrored in the other direction
     /// already.
     fn fail_if_wanted(&mut self, context: &Context, reason: &Reason, failure: Failure) {
-        let reason = reason.clone().with_command(&context.mirror, &self.name);
         if context.desired(&self.name) != DesiredState::Stopped {
-            self.log_failure(context, &reason, failure);
+            self.log_failure(context, reason, failure);
         }
-        self.close_gate(context, &reason, failure);
+        self.close_gate(context, reason, failure);
     }
 
     fn close_gate(&mut self, context: &Context, reason: &Reason, failure: Failure) {
@@ -268,7 +265,7 @@ impl Topic {
                 .collect();
         }
         self.entry.gate = TopicGate::Failed {
-            reason: reason_text::encode(reason),
+            reason: reason.clone(),
             permanent,
         };
     }
@@ -279,14 +276,14 @@ impl Topic {
     }
 
     fn log_failure(&mut self, context: &Context, reason: &Reason, failure: Failure) {
-        if !self.is_new_text(&reason_text::encode(reason)) {
+        if !self.is_new_text(&reason.to_string()) {
             return;
         }
 
         let mirror = &context.mirror;
         let topic = &self.name;
-        let code = reason_text::code_name(reason);
-        let reason = reason_text::reword(&reason.message());
+        let code = reason.code_name();
+        let reason = reason.message();
         if failure == Failure::Permanent {
             error!(%mirror, %topic, code, %reason, "topic is not mirrored any more");
         } else {

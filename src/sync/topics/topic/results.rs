@@ -8,7 +8,6 @@ use tracing::{debug, info, warn};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::standing::TopicBlocker;
 use truemirror_domain::topics::desired::{Hold, RefusedPartitions, TopicGate};
-use truemirror_wire::reason_text;
 
 use super::phase::Change;
 use super::{Failure, Topic};
@@ -50,15 +49,16 @@ impl Topic {
                 ..
             } if self.is_ready() => {
                 effects.push(Effect::Retry);
+                let reason = reason.or_code(Code::TopicRequestRefused);
                 self.log_failure(context, &reason, Failure::Temporary);
                 let partitions = self.entry.partitions..partitions;
-                let reason = reason_text::encode(&reason.or_code(Code::TopicRequestRefused));
                 self.entry.refused = Some(RefusedPartitions { partitions, reason });
             }
             StepResult::Held(Ok(hold)) => self.on_held(context, hold, effects),
             // The topic already had overrides, so keep mirroring with the configs that are in
             // force.
             StepResult::Held(Err(StepError::Refused(reason))) if self.is_held() => {
+                let reason = reason.or_code(Code::TopicRequestRefused);
                 self.log_failure(context, &reason, Failure::Temporary);
             }
             StepResult::Prepared {
@@ -154,7 +154,7 @@ impl Topic {
             return self.step_failed(context, error);
         };
 
-        let reason = reason_text::encode(&reason);
+        let reason = reason.to_string();
         if self.is_new_text(&reason) {
             warn!(
                 mirror = %context.mirror, topic = %self.name, %reason,

@@ -136,8 +136,8 @@ async fn the_recreate_policy_fixes_a_diverged_topic_once_the_prefix_limit_no_lon
     case.fails("the repair recreates the destination topic")
         .await;
     let words_in_json = [
-        "is to be deleted and mirrored again",
-        "which cannot be done",
+        "the repair recreates the destination topic",
+        "but this needs an operator",
     ];
     wait_failed(&mut case.daemon, &case.topic, 0, &words_in_json).await;
     case.fails("but this needs an operator").await;

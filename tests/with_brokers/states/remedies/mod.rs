@@ -30,13 +30,13 @@ const FOLLOWED_ELSEWHERE: [(&str, &str, &str); 12] = [
     ("changed by another writer", "states/commands", "a_failure_and_its_reason_survive"),
     ("the destination topic was deleted", "states/commands", "a_failure_and_its_reason_survive"),
     ("is not equal to the source at offset", "verification/background", "background_verification_finds_a_record"),
-    ("being deleted and created anew", "failback/recreate", "recreating_a_topic_under_load"),
-    ("waits at an obstacle", "failback/removal", "nothing_is_deleted_before"),
-    ("are to be removed", "failback/takeover/mod", "a_truncation_removes_a_transaction"),
+    ("is being recreated", "failback/recreate", "recreating_a_topic_under_load"),
+    ("the repair is waiting", "failback/removal", "nothing_is_deleted_before"),
+    ("the repair truncates the destination topic", "failback/takeover/mod", "a_truncation_removes_a_transaction"),
     ("removes records that only the destination topic has", "failback/takeover/long/mod", "a_failback_after_a_failover"),
-    ("the source refuses Fetch", "security/connections", "a_missing_permission_blocks_only"),
+    ("the source rejects Fetch", "security/connections", "a_missing_permission_blocks_only"),
     ("DescribeConfigs", "security/connections", "a_missing_permission_blocks_only"),
-    ("the destination refuses the batch", "records/batches", "records_without_keys_from_before"),
+    ("the destination rejects the batch", "records/batches", "records_without_keys_from_before"),
     ("does not support WriteTxnMarkers", "states/remedies/mod", "a_destination_without_control_records"),
 ];
 
@@ -81,7 +81,7 @@ async fn a_diverged_copy_is_mirrored_again_if_recover_is_run_right_after_deletin
     produce(destination, &topic, 0, &records(2, 5)).await;
     let mut daemon = start(source, destination, &[&topic]);
     let command = format!("truemirror recover --mirror test --topics {topic}");
-    let words = ["do not delete the destination topic by hand", &command];
+    let words = ["do not delete the destination topic manually", &command];
     wait_failed(&mut daemon, &topic, 0, &words).await;
     destination.delete_topic(&topic).await;
     let arguments: Vec<&str> = command.split(' ').skip(1).collect();

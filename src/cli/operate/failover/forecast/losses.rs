@@ -19,7 +19,6 @@ use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorTopic, ForecastPartition, MirrorForecast,
 };
-use truemirror_wire::reason_text;
 
 use super::{Forecast, halted};
 use crate::operate::arguments::LimitArgs;
@@ -335,7 +334,7 @@ impl Losses<'_> {
             let mirroring =
                 mirroring.filter(|partition| state_of(partition) == PartitionState::Mirroring);
             mirroring.filter_map(|partition| {
-                let reason = reason_text::decode(partition.error_message.as_deref()?);
+                let reason = partition.reason.as_ref()?;
                 let message = reason.is(Code::RecordsMissing).then(|| reason.message())?;
                 let topic = &row.topic.topic_name;
                 let index = partition.partition_index;

@@ -203,6 +203,7 @@ impl Forecast {
 mod tests {
     use std::collections::BTreeSet;
     use truemirror_domain::failover::observation::Observation;
+    use truemirror_domain::reasons::Reason;
     use truemirror_domain::types::TopicPartition;
 
     use truemirror_domain::side::BySide;
@@ -367,7 +368,7 @@ mod tests {
     #[test]
     fn failed_partitions_with_the_same_cause_share_one_line_with_their_loss() {
         let mut failed = partition(1, PartitionState::Failed);
-        failed.error_message = Some("the logs differ".into());
+        failed.reason = Some(Reason::without_code("the logs differ").into());
         let mirror = DescribedMirror {
             topics: vec![topic(
                 "orders",

@@ -21,7 +21,13 @@ async fn refuses(brokers: &KafkaCluster, configure: impl Fn(String) -> String, w
         produce(cluster, &topic, 0, &records(seed, 5)).await;
     }
     let mut daemon = Daemon::start(&configure(truncating(source, brokers, &[&topic])));
-    wait_failed(&mut daemon, &topic, 0, &["which cannot be done", words]).await;
+    wait_failed(
+        &mut daemon,
+        &topic,
+        0,
+        &["but this needs an operator", words],
+    )
+    .await;
     assert_eq!(end_of(brokers, &topic).await, 5);
 }
 

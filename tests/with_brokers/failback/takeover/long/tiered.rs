@@ -59,7 +59,7 @@ async fn truncation_removes_only_records_after_the_last_uploaded_offset() {
     );
     let mut daemon = Daemon::start(&text);
     let words = [
-        "which cannot be done",
+        "but this needs an operator",
         "uploaded it up to offset 14",
         "on_divergence = \"recreate\"",
     ];

@@ -1,9 +1,12 @@
 //! Infers the facts that the records of older releases lack. The stored data of every release must
 //! open, so these functions stay although no supported version writes such records.
 
+mod reasons;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use self::reasons::{failure_code, without_advice_to_delete};
 use crate::state_topic::beginning::{Beginning, OldEnds};
 use crate::state_topic::late_start::LateStart;
 use crate::state_topic::switch::SwitchValue;
