@@ -36,6 +36,8 @@ pub enum TlsError {
     Certificate {
         /// The reason why the certificate is invalid.
         why: String,
+        /// Trusting its CA could fix the error, because it is for this host and has not expired.
+        may_be_untrusted_ca: bool,
     },
     /// The peer rejected the handshake with a TLS alert.
     #[error("the peer rejected the TLS handshake ({alert}): {why}")]
@@ -81,35 +83,31 @@ impl TlsError {
     }
 
     fn from_certificate_error(error: &CertificateError) -> Self {
+        let is_invalid_with_any_ca = matches!(
+            error,
+            CertificateError::Expired
+                | CertificateError::ExpiredContext { .. }
+                | CertificateError::NotValidYet
+                | CertificateError::NotValidYetContext { .. }
+                | CertificateError::NotValidForName
+                | CertificateError::NotValidForNameContext { .. }
+        );
         Self::Certificate {
             why: certificate_message(error),
+            may_be_untrusted_ca: !is_invalid_with_any_ca,
         }
-    }
-
-    /// True if trusting the certificate's CA could fix the error, because the certificate is for
-    /// this host and has not expired. The `Certificate` variant is public API and has only a text
-    /// field, so this checks how the text begins.
-    pub fn may_be_untrusted_ca(&self) -> bool {
-        let Self::Certificate { why } = self else {
-            return false;
-        };
-        ![EXPIRED, NOT_YET_VALID, OTHER_HOST]
-            .iter()
-            .any(|start| why.starts_with(start))
     }
 }
 
-const EXPIRED: &str = "has expired";
-const NOT_YET_VALID: &str = "is not valid yet";
 const OTHER_HOST: &str = "is for another host";
 
 fn certificate_message(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            format!("{EXPIRED}: renew it there, or check this machine's clock")
+            "has expired: renew it there, or check this machine's clock".to_owned()
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            format!("{NOT_YET_VALID}: check the clocks of both machines")
+            "is not valid yet: check the clocks of both machines".to_owned()
         }
         CertificateError::UnknownIssuer => {
             "was issued by an untrusted CA: add the CA's certificate to ca_file or the trust store"

@@ -152,13 +152,16 @@ fn log_readable_sites(sites: &BTreeSet<String>) {
 /// The remedies of TLS errors name the setting `ca_file`, for which `follow` has a flag.
 fn describe(error: &HttpError) -> String {
     let text = chain(error).to_string();
-    let HttpError::Tls { source, .. } = error else {
+    let HttpError::Tls { endpoint, source } = error else {
         return text;
     };
 
-    let text = text.replace(" ca_file", " --ca-file");
-    if matches!(source, TlsError::Files(_)) {
-        return format!("{text}; check --ca-file");
+    match source {
+        TlsError::Files(_) => format!("{text}; check --ca-file"),
+        TlsError::Certificate {
+            may_be_untrusted_ca: true,
+            ..
+        } => format!("the certificate of {endpoint} is untrusted; add it or its CA to --ca-file"),
+        _ => text,
     }
-    text
 }

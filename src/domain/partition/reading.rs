@@ -135,13 +135,7 @@ impl Reading {
 
     /// Marks the batch at this offset as impossible to copy. The partition fails once everything
     /// before it is appended.
-    pub fn block(&mut self, kind: &'static str, reason: String) {
-        self.block_for(kind, Reason::from(reason));
-    }
-
-    /// Like [`Self::block`], with a reason that has a code. It is a separate method because the
-    /// signature of `block`, which takes a `String`, is part of a published release.
-    pub fn block_for(&mut self, kind: &'static str, reason: Reason) {
+    pub fn block(&mut self, kind: &'static str, reason: Reason) {
         let reason = Box::new(reason);
         self.problem = Problem::Batch { kind, reason };
     }
@@ -155,13 +149,6 @@ impl Reading {
     }
 
     /// If the batch at this offset cannot be copied, returns the kind of the failure and its
-    /// description.
-    pub fn blocked(&self) -> Option<(&'static str, &str)> {
-        self.blockage()
-            .map(|(kind, reason)| (kind, reason.facts.as_str()))
-    }
-
-    /// If the batch at this offset cannot be copied, returns the kind of the failure and the whole
     /// reason.
     pub fn blockage(&self) -> Option<(&'static str, &Reason)> {
         match &self.problem {
@@ -196,8 +183,9 @@ mod tests {
             assert!(!reading.is_silent(true));
             assert_eq!(reading.is_damaged(), may_heal);
         }
-        reading.block("corrupt", "damaged".to_owned());
+        let reason = Reason::without_code("damaged");
+        reading.block("corrupt", reason.clone());
         reading.may_be_silent();
-        assert_eq!(reading.blocked(), Some(("corrupt", "damaged")));
+        assert_eq!(reading.blockage(), Some(("corrupt", &reason)));
     }
 }

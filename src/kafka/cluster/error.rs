@@ -191,7 +191,10 @@ fn tls_text(answers: &str, label: &Label, error: &TlsError) -> String {
             format!("rejected the TLS handshake ({alert}): {why}"),
             label.certificate.as_ref(),
         ),
-        _ if error.may_be_untrusted_ca() => (error.to_string(), label.ca_file.as_ref()),
+        TlsError::Certificate {
+            may_be_untrusted_ca: true,
+            ..
+        } => (error.to_string(), label.ca_file.as_ref()),
         _ => (error.to_string(), None),
     };
 
@@ -220,7 +223,12 @@ mod tests {
             address: address(),
             source,
         };
-        let certificate = |why: &str| tls(TlsError::Certificate { why: why.into() });
+        let certificate = |why: &str, may_be_untrusted_ca| {
+            tls(TlsError::Certificate {
+                why: why.into(),
+                may_be_untrusted_ca,
+            })
+        };
         let refused = LoginError::Refused {
             mechanism: Mechanism::ScramSha512,
             user: "mirror".into(),
@@ -244,11 +252,11 @@ mod tests {
             (login(refused), wrong_password),
             (login(paused), wrong_password),
             (
-                certificate("is foreign"),
+                certificate("is foreign", true),
                 "eu is reachable at b:9093, but its certificate is foreign; check /ca",
             ),
             (
-                certificate("has expired"),
+                certificate("has expired", false),
                 "eu is reachable at b:9093, but its certificate has expired",
             ),
             (

@@ -143,8 +143,5 @@ pub(super) fn handle_corrupt_batch(
         ),
     )
     .with_remedy(advice);
-    partition
-        .queue_mut()
-        .reading_mut()
-        .block_for("corrupt", reason);
+    partition.queue_mut().reading_mut().block("corrupt", reason);
 }

@@ -507,6 +507,6 @@ mod tests {
         assert_eq!(shape(&mut harness, key), [(11, true)]);
         let queue = harness.partition(key).queue();
         assert_eq!((queue.len(), queue.reading().offset), (1, 11));
-        assert_eq!(queue.reading().blocked().unwrap().0, "unfaithful");
+        assert_eq!(queue.reading().blockage().unwrap().0, "unfaithful");
     }
 }

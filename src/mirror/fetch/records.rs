@@ -107,7 +107,7 @@ pub(super) fn take(
         recoder,
     );
     if let Err(error) = queued {
-        partition.queue_mut().reading_mut().block_for(
+        partition.queue_mut().reading_mut().block(
             "unfaithful",
             Reason::new(Code::SourceDamaged, error.to_string()),
         );
@@ -133,7 +133,7 @@ fn reads_at(partition: &Partition, offset: i64) -> bool {
     let reading = partition.queue().reading();
     partition.machine().is_positioned()
         && reading.offset == offset
-        && reading.blocked().is_none()
+        && reading.blockage().is_none()
         && partition.state().lead_in().is_none()
 }
 

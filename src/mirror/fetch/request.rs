@@ -50,7 +50,7 @@ pub(super) fn may_fetch(partition: &Partition, cx: &Context) -> bool {
     partition.machine().is_positioned()
         && partition.state().copies()
         && !source.is_delayed()
-        && queue.reading().blocked().is_none()
+        && queue.reading().blockage().is_none()
         && partition.undecided().is_none_or(is_before_end)
         // A partition that has dropped its queue because it cannot append does not fetch. The
         // exception is one that waits for a new source leader to confirm the mirrored records,

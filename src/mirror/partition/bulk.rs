@@ -160,7 +160,7 @@ impl Partition {
                 Entry::Hole(_) => None,
             }),
             is_exhausted: source_end.is_some_and(|end| end <= end_of_leading_holes)
-                || self.queue.reading().blocked().is_some(),
+                || self.queue.reading().blockage().is_some(),
             isr: metadata
                 .map(|partition| partition.isr.as_slice())
                 .unwrap_or_default(),

@@ -477,7 +477,7 @@ impl Queue {
                 Some(last) => Reading::at(last.end_offset(), last.epoch()),
                 None => Reading::at(first_offset, epoch),
             };
-            self.reading.block_for("unfaithful", reason);
+            self.reading.block("unfaithful", reason);
         }
 
         let new_bytes = entries.iter().map(Entry::size_bytes).sum();

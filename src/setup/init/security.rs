@@ -234,9 +234,10 @@ pub(super) fn missing_setting(error: &ClusterError, keys: &Keys) -> Option<Missi
             Some(MissingSetting::Tls)
         }
         ConnectError::Tls { source, .. } => match source {
-            TlsError::Certificate { .. } if source.may_be_untrusted_ca() => {
-                Some(MissingSetting::CaChoice)
-            }
+            TlsError::Certificate {
+                may_be_untrusted_ca: true,
+                ..
+            } => Some(MissingSetting::CaChoice),
             TlsError::Refused { .. } => Some(MissingSetting::Certificate),
             TlsError::Files(_) => unusable_file(keys),
             _ => None,
@@ -417,7 +418,10 @@ mod tests {
                 Some(MissingSetting::Login),
             ),
             (
-                tls(TlsError::Certificate { why: String::new() }),
+                tls(TlsError::Certificate {
+                    why: String::new(),
+                    may_be_untrusted_ca: true,
+                }),
                 &over_tls,
                 Some(MissingSetting::CaChoice),
             ),
@@ -426,6 +430,7 @@ mod tests {
             (
                 tls(TlsError::Certificate {
                     why: "is for another host".to_owned(),
+                    may_be_untrusted_ca: false,
                 }),
                 &over_tls,
                 None,
