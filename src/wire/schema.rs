@@ -83,7 +83,7 @@ pub trait Message: Field + Send + Sync + 'static {
 }
 
 /// A message that asks for a response.
-pub trait Request: Message {
+pub trait Request: Message + Translation<Self::Response> {
     /// The number of the API (`ApiKeys`).
     const API_KEY: i16;
     /// The name of the API, for logs and errors.
@@ -96,18 +96,24 @@ pub trait Request: Message {
     fn flexible(version: i16) -> bool {
         version >= Self::FIRST_FLEXIBLE
     }
+}
 
-    // The following methods have bodies only so that a request of another crate needs none. For the
-    // requests of this crate, `wire_api!` replaces them with the methods of `Translation`.
-
+/// How a request and its response are translated on a connection to a source. A mirror can add a
+/// prefix to the names of its destination topics. truemirror's code uses the prefixed name
+/// throughout, while the source knows only the original name.
+///
+/// Each [`Request`] needs this trait, so one that is not covered in `topic_names` does not compile.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no statement about its topic names",
+    note = "translate the names in topic_names.rs, or add the request to a list there"
+)]
+pub trait Translation<Response>: Sized {
     /// A clone for the source cluster, with the mirror's topic prefix removed from all topic names.
     /// `None` if no name has to change.
-    fn without_prefix(&self, _prefix: &TopicPrefix) -> Option<Self> {
-        None
-    }
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self>;
 
     /// Adds the mirror's topic prefix to the topic names in a response from the source.
-    fn add_prefix(_response: &mut Self::Response, _prefix: &TopicPrefix) {}
+    fn add_prefix(response: &mut Response, prefix: &TopicPrefix);
 
     /// True if the response tells where logs start.
     fn asks_for_log_starts(&self) -> bool {
@@ -117,41 +123,7 @@ pub trait Request: Message {
     /// Raises each log start offset in a response from the source to `first_offset`, where
     /// mirroring of that partition starts. Older records that the mirror skips then appear not to
     /// exist.
-    fn raise_log_starts(
-        _response: &mut Self::Response,
-        _first_offset: &dyn Fn(&TopicPartition) -> i64,
-    ) {
-    }
-}
-
-/// How a request and its response are translated on a connection to a source. A mirror can add a
-/// prefix to the names of its destination topics. truemirror's code uses the prefixed name
-/// throughout, while the source knows only the original name.
-///
-/// `wire_api!` implements [`Request`] by calling this trait. So a request that is not covered in
-/// `topic_names` does not compile.
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` has no statement about its topic names",
-    note = "translate the names in topic_names.rs, or add the request to a list there"
-)]
-pub(crate) trait Translation: Request {
-    /// The body of [`Request::without_prefix`].
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self>;
-
-    /// The body of [`Request::add_prefix`].
-    fn prepend_prefix(response: &mut Self::Response, prefix: &TopicPrefix);
-
-    /// The body of [`Request::asks_for_log_starts`].
-    fn is_for_log_starts(&self) -> bool {
-        false
-    }
-
-    /// The body of [`Request::raise_log_starts`].
-    fn move_log_starts(
-        _response: &mut Self::Response,
-        _first_offset: &dyn Fn(&TopicPartition) -> i64,
-    ) {
-    }
+    fn raise_log_starts(_response: &mut Response, _first_offset: &dyn Fn(&TopicPartition) -> i64) {}
 }
 
 macro_rules! number {
@@ -484,31 +456,6 @@ macro_rules! wire_api {
             const API_KEY: i16 = $key;
             const NAME: &'static str = $name;
             type Response = $response;
-
-            fn without_prefix(
-                &self,
-                prefix: &truemirror_domain::topics::prefix::TopicPrefix,
-            ) -> Option<Self> {
-                $crate::schema::Translation::strip_prefix(self, prefix)
-            }
-
-            fn add_prefix(
-                response: &mut $response,
-                prefix: &truemirror_domain::topics::prefix::TopicPrefix,
-            ) {
-                <Self as $crate::schema::Translation>::prepend_prefix(response, prefix);
-            }
-
-            fn asks_for_log_starts(&self) -> bool {
-                $crate::schema::Translation::is_for_log_starts(self)
-            }
-
-            fn raise_log_starts(
-                response: &mut $response,
-                first_offset: &dyn Fn(&truemirror_domain::types::TopicPartition) -> i64,
-            ) {
-                <Self as $crate::schema::Translation>::move_log_starts(response, first_offset);
-            }
         }
 
         impl $crate::schema::Message for $response {

@@ -33,12 +33,12 @@ const TOPIC: i8 = 2;
 /// Declares that these requests and their responses need no translation.
 macro_rules! untranslated {
     ($($request:ty,)+) => {$(
-        impl Translation for $request {
-            fn strip_prefix(&self, _: &TopicPrefix) -> Option<Self> {
+        impl Translation<<$request as Request>::Response> for $request {
+            fn without_prefix(&self, _: &TopicPrefix) -> Option<Self> {
                 None
             }
 
-            fn prepend_prefix(_: &mut <Self as Request>::Response, _: &TopicPrefix) {}
+            fn add_prefix(_: &mut <Self as Request>::Response, _: &TopicPrefix) {}
         }
     )+};
 }
@@ -153,8 +153,8 @@ impl Name for StrBytes {
     }
 }
 
-impl Translation for FetchRequest {
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+impl Translation<FetchResponse> for FetchRequest {
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         for fetched in &mut request.topics {
             fetched.topic.rename_to_original(prefix);
@@ -165,15 +165,15 @@ impl Translation for FetchRequest {
         Some(request)
     }
 
-    fn prepend_prefix(response: &mut FetchResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut FetchResponse, prefix: &TopicPrefix) {
         for fetched in &mut response.responses {
             fetched.topic.rename_to_copy(prefix);
         }
     }
 }
 
-impl Translation for DescribeLogDirsRequest {
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+impl Translation<DescribeLogDirsResponse> for DescribeLogDirsRequest {
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         for described in &mut request.topics {
             described.topic.rename_to_original(prefix);
@@ -181,15 +181,15 @@ impl Translation for DescribeLogDirsRequest {
         Some(request)
     }
 
-    fn prepend_prefix(response: &mut DescribeLogDirsResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut DescribeLogDirsResponse, prefix: &TopicPrefix) {
         for described in response.results.iter_mut().flat_map(|dir| &mut dir.topics) {
             described.name.rename_to_copy(prefix);
         }
     }
 }
 
-impl Translation for ListOffsetsRequest {
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+impl Translation<ListOffsetsResponse> for ListOffsetsRequest {
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         for topic in &mut request.topics {
             topic.name.rename_to_original(prefix);
@@ -197,7 +197,7 @@ impl Translation for ListOffsetsRequest {
         Some(request)
     }
 
-    fn prepend_prefix(response: &mut ListOffsetsResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut ListOffsetsResponse, prefix: &TopicPrefix) {
         for topic in &mut response.topics {
             topic.name.rename_to_copy(prefix);
         }
@@ -205,7 +205,7 @@ impl Translation for ListOffsetsRequest {
 
     /// Checks only the first partition: truemirror never mixes log start offsets with other lookups
     /// in one request.
-    fn is_for_log_starts(&self) -> bool {
+    fn asks_for_log_starts(&self) -> bool {
         let first_partition = self
             .topics
             .first()
@@ -213,7 +213,7 @@ impl Translation for ListOffsetsRequest {
         first_partition.is_some_and(|partition| partition.timestamp == EARLIEST)
     }
 
-    fn move_log_starts(
+    fn raise_log_starts(
         response: &mut ListOffsetsResponse,
         first_offset: &dyn Fn(&TopicPartition) -> i64,
     ) {
@@ -229,8 +229,8 @@ impl Translation for ListOffsetsRequest {
     }
 }
 
-impl Translation for list_offsets::ListMaxTimestampRequest {
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+impl Translation<list_offsets::ListMaxTimestampResponse> for list_offsets::ListMaxTimestampRequest {
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         for topic in &mut request.topics {
             topic.name.rename_to_original(prefix);
@@ -238,15 +238,15 @@ impl Translation for list_offsets::ListMaxTimestampRequest {
         Some(request)
     }
 
-    fn prepend_prefix(response: &mut list_offsets::ListMaxTimestampResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut list_offsets::ListMaxTimestampResponse, prefix: &TopicPrefix) {
         for topic in &mut response.topics {
             topic.name.rename_to_copy(prefix);
         }
     }
 }
 
-impl Translation for OffsetForLeaderEpochRequest {
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+impl Translation<OffsetForLeaderEpochResponse> for OffsetForLeaderEpochRequest {
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         for requested in &mut request.topics {
             requested.topic.rename_to_original(prefix);
@@ -254,15 +254,15 @@ impl Translation for OffsetForLeaderEpochRequest {
         Some(request)
     }
 
-    fn prepend_prefix(response: &mut OffsetForLeaderEpochResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut OffsetForLeaderEpochResponse, prefix: &TopicPrefix) {
         for result in &mut response.topics {
             result.topic.rename_to_copy(prefix);
         }
     }
 }
 
-impl Translation for DescribeProducersRequest {
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+impl Translation<DescribeProducersResponse> for DescribeProducersRequest {
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         for topic in &mut request.topics {
             topic.name.rename_to_original(prefix);
@@ -270,15 +270,15 @@ impl Translation for DescribeProducersRequest {
         Some(request)
     }
 
-    fn prepend_prefix(response: &mut DescribeProducersResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut DescribeProducersResponse, prefix: &TopicPrefix) {
         for topic in &mut response.topics {
             topic.name.rename_to_copy(prefix);
         }
     }
 }
 
-impl Translation for admin::MetadataRequest {
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+impl Translation<admin::MetadataResponse> for admin::MetadataRequest {
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         let topics = request.topics.iter_mut().flatten();
         for name in topics.flat_map(|topic| &mut topic.name) {
@@ -287,15 +287,15 @@ impl Translation for admin::MetadataRequest {
         Some(request)
     }
 
-    fn prepend_prefix(response: &mut admin::MetadataResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut admin::MetadataResponse, prefix: &TopicPrefix) {
         for name in response.topics.iter_mut().flat_map(|topic| &mut topic.name) {
             name.0.rename_to_copy(prefix);
         }
     }
 }
 
-impl Translation for admin::DescribeConfigsRequest {
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+impl Translation<admin::DescribeConfigsResponse> for admin::DescribeConfigsRequest {
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         for resource in &mut request.resources {
             if resource.resource_type == TOPIC {
@@ -305,7 +305,7 @@ impl Translation for admin::DescribeConfigsRequest {
         Some(request)
     }
 
-    fn prepend_prefix(response: &mut admin::DescribeConfigsResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut admin::DescribeConfigsResponse, prefix: &TopicPrefix) {
         for result in &mut response.results {
             if result.resource_type == TOPIC {
                 result.resource_name.rename_to_copy(prefix);
@@ -314,8 +314,8 @@ impl Translation for admin::DescribeConfigsRequest {
     }
 }
 
-impl Translation for admin::DescribeAclsRequest {
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+impl Translation<admin::DescribeAclsResponse> for admin::DescribeAclsRequest {
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         if request.resource_type_filter == TOPIC
             && let Some(name) = &mut request.resource_name_filter
@@ -325,7 +325,7 @@ impl Translation for admin::DescribeAclsRequest {
         Some(request)
     }
 
-    fn prepend_prefix(response: &mut admin::DescribeAclsResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut admin::DescribeAclsResponse, prefix: &TopicPrefix) {
         for resource in &mut response.resources {
             if resource.resource_type != TOPIC {
                 continue;
@@ -345,8 +345,8 @@ impl Translation for admin::DescribeAclsRequest {
     }
 }
 
-impl Translation for admin::CreateAclsRequest {
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+impl Translation<admin::CreateAclsResponse> for admin::CreateAclsRequest {
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         for creation in &mut request.creations {
             if creation.resource_type == TOPIC {
@@ -357,11 +357,11 @@ impl Translation for admin::CreateAclsRequest {
     }
 
     /// The response has no names.
-    fn prepend_prefix(_: &mut admin::CreateAclsResponse, _: &TopicPrefix) {}
+    fn add_prefix(_: &mut admin::CreateAclsResponse, _: &TopicPrefix) {}
 }
 
-impl Translation for admin::DeleteAclsRequest {
-    fn strip_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+impl Translation<admin::DeleteAclsResponse> for admin::DeleteAclsRequest {
+    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         for filter in &mut request.filters {
             if filter.resource_type_filter == TOPIC
@@ -373,7 +373,7 @@ impl Translation for admin::DeleteAclsRequest {
         Some(request)
     }
 
-    fn prepend_prefix(response: &mut admin::DeleteAclsResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut admin::DeleteAclsResponse, prefix: &TopicPrefix) {
         let results = response.filter_results.iter_mut();
         for acl in results.flat_map(|result| &mut result.matching_acls) {
             if acl.resource_type == TOPIC {
@@ -383,13 +383,13 @@ impl Translation for admin::DeleteAclsRequest {
     }
 }
 
-impl Translation for admin::OffsetFetchRequest {
+impl Translation<admin::OffsetFetchResponse> for admin::OffsetFetchRequest {
     /// truemirror always asks for all topics of a group.
-    fn strip_prefix(&self, _: &TopicPrefix) -> Option<Self> {
+    fn without_prefix(&self, _: &TopicPrefix) -> Option<Self> {
         None
     }
 
-    fn prepend_prefix(response: &mut admin::OffsetFetchResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut admin::OffsetFetchResponse, prefix: &TopicPrefix) {
         // Version 7 answers for one group, and later versions answer for a list of groups.
         for topic in &mut response.topics {
             topic.name.0.rename_to_copy(prefix);
@@ -401,13 +401,13 @@ impl Translation for admin::OffsetFetchRequest {
     }
 }
 
-impl Translation for DescribeShareGroupOffsetsRequest {
+impl Translation<DescribeShareGroupOffsetsResponse> for DescribeShareGroupOffsetsRequest {
     /// truemirror always asks for all topics of a group.
-    fn strip_prefix(&self, _: &TopicPrefix) -> Option<Self> {
+    fn without_prefix(&self, _: &TopicPrefix) -> Option<Self> {
         None
     }
 
-    fn prepend_prefix(response: &mut DescribeShareGroupOffsetsResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut DescribeShareGroupOffsetsResponse, prefix: &TopicPrefix) {
         let groups = response.groups.iter_mut();
         for topic in groups.flat_map(|group| &mut group.topics) {
             topic.topic_name.rename_to_copy(prefix);
@@ -415,13 +415,13 @@ impl Translation for DescribeShareGroupOffsetsRequest {
     }
 }
 
-impl Translation for admin::DescribeTransactionsRequest {
+impl Translation<admin::DescribeTransactionsResponse> for admin::DescribeTransactionsRequest {
     /// The request has only transactional ids.
-    fn strip_prefix(&self, _: &TopicPrefix) -> Option<Self> {
+    fn without_prefix(&self, _: &TopicPrefix) -> Option<Self> {
         None
     }
 
-    fn prepend_prefix(response: &mut admin::DescribeTransactionsResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut admin::DescribeTransactionsResponse, prefix: &TopicPrefix) {
         let transactions = response.transaction_states.iter_mut();
         for added in transactions.flat_map(|transaction| &mut transaction.topics) {
             added.topic.0.rename_to_copy(prefix);
@@ -435,7 +435,7 @@ mod tests {
 
     use kafka_protocol::messages::*;
 
-    use super::{PatternType, Request, TOPIC, TopicPrefix, text};
+    use super::{PatternType, Request, TOPIC, TopicPrefix, Translation, text};
     use crate::api::{fetch, leader_epoch, list_offsets, producers, share_offsets};
 
     const ORIGINAL: &str = "orders";
