@@ -34,21 +34,13 @@ pub enum Closing {
 
 /// Opens streams to addresses. TLS and tests have their own connectors.
 pub trait Connect: Send + Sync + 'static {
-    /// Opens a new stream to `address`, applying the connector's own timeouts.
+    /// Opens a new stream to `address`, applying the connector's own timeouts. Only connectors over
+    /// TCP use the choice of `closing`.
     fn connect<'a>(
         &'a self,
         address: &'a Address,
+        closing: Closing,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>>;
-
-    /// Like `connect`, but also chooses what happens to unsent bytes on close. Only connectors over
-    /// TCP use that choice.
-    fn connect_closing<'a>(
-        &'a self,
-        address: &'a Address,
-        _closing: Closing,
-    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
-        self.connect(address)
-    }
 }
 
 /// Resolves a host name and a port to addresses.
@@ -114,13 +106,6 @@ impl TcpConnector {
 
 impl Connect for TcpConnector {
     fn connect<'a>(
-        &'a self,
-        address: &'a Address,
-    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
-        self.connect_closing(address, Closing::Graceful)
-    }
-
-    fn connect_closing<'a>(
         &'a self,
         address: &'a Address,
         closing: Closing,

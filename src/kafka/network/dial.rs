@@ -210,7 +210,7 @@ impl Secured {
     ) -> Result<Connection, ConnectError> {
         let stream = self
             .connector(TcpConnector::new(limit, None))
-            .connect(address)
+            .connect(address, Closing::Graceful)
             .await?;
         self.establish(stream, address, options, tasks, limit).await
     }
@@ -227,17 +227,10 @@ impl Connect for TlsOver {
     fn connect<'a>(
         &'a self,
         address: &'a Address,
-    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
-        self.connect_closing(address, Closing::Graceful)
-    }
-
-    fn connect_closing<'a>(
-        &'a self,
-        address: &'a Address,
         closing: Closing,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         Box::pin(async move {
-            let stream = ReadAhead::new(self.tcp.connect_closing(address, closing).await?);
+            let stream = ReadAhead::new(self.tcp.connect(address, closing).await?);
             let after = self.tcp.connect_timeout;
             let secured = timeout(after, self.tls.connect(&address.host, stream)).await;
             match secured {

@@ -17,7 +17,9 @@ use truemirror_security::{TlsClient, TlsError};
 use zeroize::Zeroizing;
 
 use super::endpoint_guard::are_real_endpoints_allowed;
-use crate::network::connect::{Address, BoxStream, Connect as _, ConnectError, TcpConnector};
+use crate::network::connect::{
+    Address, BoxStream, Closing, Connect as _, ConnectError, TcpConnector,
+};
 
 /// The largest response that is accepted.
 const LARGEST_RESPONSE_BYTES: usize = 64 * 1024;
@@ -115,7 +117,7 @@ impl HttpClient {
     ) -> Result<HttpResponse, HttpError> {
         let endpoint = address.to_string();
         let tcp = TcpConnector::new(self.timeout, None)
-            .connect(address)
+            .connect(address, Closing::Graceful)
             .await?;
         let stream: BoxStream = if is_secure {
             let tls = self.tls.connect(&address.host, tcp).await;

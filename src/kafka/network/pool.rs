@@ -295,7 +295,7 @@ impl Pool {
             return Err(ConnectError::Closed);
         }
 
-        let stream = self.connector.connect_closing(address, closing).await?;
+        let stream = self.connector.connect(address, closing).await?;
         let limit = self.options.setup_timeout;
         let options = self.options.connection.clone();
         let secured = &self.options.secured;

@@ -33,7 +33,7 @@ use truemirror_kafka::cluster::{
     Cluster, ClusterOptions, Lane, Metadata, PartitionMetadata, TopicMetadata,
 };
 use truemirror_kafka::membership::{GroupHandle, Membership};
-use truemirror_kafka::network::connect::{Address, BoxStream, Connect, ConnectError};
+use truemirror_kafka::network::connect::{Address, BoxStream, Closing, Connect, ConnectError};
 use truemirror_kafka::records::fetcher::{FetchOutcome, Fetched, Fetcher};
 use truemirror_metrics::Metrics;
 use truemirror_verify::alignment::{Alignment, EqualLogs};
@@ -54,6 +54,7 @@ impl Connect for Nowhere {
     fn connect<'a>(
         &'a self,
         _address: &'a Address,
+        _: Closing,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         async { Err(ConnectError::Closed) }.boxed()
     }

@@ -12,7 +12,7 @@ use truemirror_domain::side::Side;
 use truemirror_domain::types::{BatchHeader, Codec, ProducerEpoch, ProducerId, TopicId};
 use truemirror_host::random::random;
 use truemirror_host::simulated::connect;
-use truemirror_kafka::network::connect::{Address, BoxStream, Connect, ConnectError};
+use truemirror_kafka::network::connect::{Address, BoxStream, Closing, Connect, ConnectError};
 use truemirror_mirror::example::{DESTINATION_TOPIC_ID, SOURCE_TOPIC_ID};
 use truemirror_wire::encode::{BatchOptions, encode_batch};
 use truemirror_wire::records::Record;
@@ -140,6 +140,7 @@ impl Connect for Network {
     fn connect<'a>(
         &'a self,
         address: &'a Address,
+        _: Closing,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         async move {
             sleep(Duration::from_millis(1)).await;

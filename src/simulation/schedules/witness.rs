@@ -11,7 +11,7 @@ use kafka_protocol::messages::ApiKey;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, duplex, split};
 use tokio_util::task::TaskTracker;
 use truemirror_domain::address::Address;
-use truemirror_kafka::network::connect::{BoxStream, Connect, ConnectError};
+use truemirror_kafka::network::connect::{BoxStream, Closing, Connect, ConnectError};
 
 use super::clusters::Network;
 
@@ -60,9 +60,10 @@ impl Connect for Witness {
     fn connect<'a>(
         &'a self,
         address: &'a Address,
+        closing: Closing,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         async move {
-            let (mut answers, to_broker) = split(Network.connect(address).await?);
+            let (mut answers, to_broker) = split(Network.connect(address, closing).await?);
             let (ours, theirs) = duplex(1 << 20);
             let (requests, mut to_process) = split(theirs);
             let witness = self.clone();

@@ -12,7 +12,7 @@ use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId};
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, PartitionMetadata, TopicMetadata};
-use truemirror_kafka::network::connect::{Address, BoxStream, Connect, ConnectError};
+use truemirror_kafka::network::connect::{Address, BoxStream, Closing, Connect, ConnectError};
 use truemirror_metrics::Metrics;
 use truemirror_wire::error_code::ErrorCode;
 
@@ -360,7 +360,11 @@ async fn reading_configs_from_an_unresponsive_source_ends_when_mirroring_is_stop
 struct Unresponsive;
 
 impl Connect for Unresponsive {
-    fn connect<'a>(&'a self, _: &'a Address) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
+    fn connect<'a>(
+        &'a self,
+        _: &'a Address,
+        _: Closing,
+    ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         Box::pin(std::future::pending())
     }
 }

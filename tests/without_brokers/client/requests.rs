@@ -25,7 +25,7 @@ use truemirror_domain::topics::replication::{BROKER_DEFAULT, Replication};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use truemirror_kafka::admin::replication::choose_replication_factor;
 use truemirror_kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Topics};
-use truemirror_kafka::network::connect::{BoxStream, Connect, TcpConnector};
+use truemirror_kafka::network::connect::{BoxStream, Closing, Connect, TcpConnector};
 use truemirror_kafka::network::connection::{Connection, ConnectionOptions};
 use truemirror_kafka::network::errors::{ConnectError, LostReason, RequestError};
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
@@ -763,6 +763,7 @@ impl Connect for Failing {
     fn connect<'a>(
         &'a self,
         _address: &'a Address,
+        _: Closing,
     ) -> BoxFuture<'a, Result<BoxStream, ConnectError>> {
         self.1.lock().unwrap().push(Instant::now());
         Box::pin(async { Err(self.0.clone()) })
