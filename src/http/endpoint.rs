@@ -118,16 +118,11 @@ impl Endpoint {
                 self.json(headers, move || peers::encode(&responses)).await
             }
             "/api/v1/readiness" => {
-                let report = self.verdicts.read(self.sources.verdicts.as_ref()).await;
-                let json = report.unwrap_or(Bytes::from_static(br#"{"mirrors":[]}"#));
+                let json = self.verdicts.read(&self.sources.verdicts).await;
                 self.json(headers, move || Ok(json.into())).await
             }
             "/api/v1/applications" => {
-                let report = self
-                    .applications
-                    .read(self.sources.applications.as_ref())
-                    .await;
-                let json = report.unwrap_or(Bytes::from_static(b"[]"));
+                let json = self.applications.read(&self.sources.applications).await;
                 self.json(headers, move || Ok(json.into())).await
             }
             "/api/v1/active" => self.active(uri.query(), headers).await,
@@ -141,10 +136,6 @@ impl Endpoint {
     }
 
     async fn active(&self, query: Option<&str>, headers: &HeaderMap) -> Response<Full<Bytes>> {
-        let Some(source) = &self.sources.active else {
-            return not_found();
-        };
-
         // A misspelt parameter must not return the result for all topics. Topic names never need
         // percent-encoding.
         let topic = match query.map(|query| query.strip_prefix("topic=")) {
@@ -164,7 +155,7 @@ impl Endpoint {
             None => Applied::Unstated,
         };
 
-        let json = source(Poll { topic, applied }).await;
+        let json = (self.sources.active)(Poll { topic, applied }).await;
         respond(StatusCode::OK, "application/json", json.into())
     }
 
@@ -179,8 +170,7 @@ impl Endpoint {
 
     async fn status(&self, headers: &HeaderMap) -> Response<Full<Bytes>> {
         let sources = self.sources.clone();
-        let state_error = sources.state_error.as_ref();
-        let state_error = state_error.and_then(|error| error.borrow().clone());
+        let state_error = sources.state_error.borrow().clone();
 
         let encode = move || status_json::encode(&(sources.status)(), state_error.as_deref());
         self.json(headers, encode).await

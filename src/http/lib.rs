@@ -265,12 +265,12 @@ mod tests {
             readiness: Arc::new(move || readiness.clone()),
             status: Arc::new(status),
             peers: Arc::new(|| Box::pin(async { Vec::new() })),
-            state_error: None,
-            verdicts: None,
-            applications: None,
-            active: Some(Arc::new(|poll| {
+            state_error: tokio::sync::watch::channel(None).1,
+            verdicts: Arc::new(|| Box::pin(async { br#"{"mirrors":[]}"#.to_vec() })),
+            applications: Arc::new(|| Box::pin(async { b"[]".to_vec() })),
+            active: Arc::new(|poll| {
                 Box::pin(async move { serde_json::to_vec(&poll.topic.as_deref()).unwrap() })
-            })),
+            }),
         };
         let mut task = JoinSet::new();
         task.spawn(serve(listener, sources, access, stop.clone()));

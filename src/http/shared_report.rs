@@ -19,12 +19,14 @@ pub(super) struct SharedReport(Mutex<Option<(Instant, Bytes)>>);
 impl SharedReport {
     /// Returns the cached report, or builds a new one with `inspect` if it is too old. Holds the
     /// lock while the report is built, so that other readers wait for the same result.
-    pub(super) async fn read(&self, inspect: Option<&ReportSource>) -> Option<Bytes> {
+    pub(super) async fn read(&self, inspect: &ReportSource) -> Bytes {
         let mut last = self.0.lock().await;
-        if last.as_ref().is_none_or(|(at, _)| at.elapsed() >= MAX_AGE) {
-            let json = Bytes::from(inspect?().await);
-            *last = Some((Instant::now(), json));
+        if let Some((_, json)) = last.as_ref().filter(|(at, _)| at.elapsed() < MAX_AGE) {
+            return json.clone();
         }
-        last.as_ref().map(|(_, json)| json.clone())
+
+        let json = Bytes::from(inspect().await);
+        *last = Some((Instant::now(), json.clone()));
+        json
     }
 }

@@ -54,13 +54,13 @@ pub struct Sources {
     /// For `/api/v1/peers`.
     pub peers: PeersSource,
     /// For `/api/v1/status`: why writes to the state topic are failing.
-    pub state_error: Option<watch::Receiver<Option<String>>>,
-    /// For `/api/v1/readiness`. Without it, the response lists no mirrors.
-    pub verdicts: Option<ReportSource>,
-    /// For `/api/v1/applications`. Without it, the response is an empty list.
-    pub applications: Option<ReportSource>,
-    /// For `/api/v1/active`. Without it the path does not exist.
-    pub active: Option<ActiveSource>,
+    pub state_error: watch::Receiver<Option<String>>,
+    /// For `/api/v1/readiness`.
+    pub verdicts: ReportSource,
+    /// For `/api/v1/applications`.
+    pub applications: ReportSource,
+    /// For `/api/v1/active`.
+    pub active: ActiveSource,
 }
 
 impl fmt::Debug for Sources {

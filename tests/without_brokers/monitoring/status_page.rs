@@ -54,16 +54,19 @@ pub(super) async fn served_with(
 ) -> (JoinSet<()>, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
+    let fixed = |json: &'static str| -> ReportSource {
+        Arc::new(move || Box::pin(std::future::ready(json.into())))
+    };
     let sources = Sources {
-        applications,
+        applications: applications.unwrap_or_else(|| fixed("[]")),
         metrics: Metrics::new("1").unwrap(),
         refresh: Arc::new(|| ()),
         readiness: Arc::new(Readiness::default),
         status: Arc::new(move || status.clone()),
         peers: Arc::new(move || Box::pin(std::future::ready(peers.clone()))),
-        state_error: None,
-        active: None,
-        verdicts,
+        state_error: tokio::sync::watch::channel(None).1,
+        active: Arc::new(|_| Box::pin(async { b"{}".to_vec() })),
+        verdicts: verdicts.unwrap_or_else(|| fixed(r#"{"mirrors":[]}"#)),
     };
     let mut server = JoinSet::new();
     server.spawn(serve(listener, sources, access, CancellationToken::new()));
