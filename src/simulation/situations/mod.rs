@@ -33,6 +33,7 @@ mod misplaced;
 mod moved_configs;
 mod quiet_partitions;
 mod readiness;
+mod releases;
 mod scripts;
 mod shared_address;
 mod short_moves;
