@@ -27,7 +27,7 @@ use truemirror_kafka::membership::{
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
-use truemirror_server::{self as server, ListenerOptions};
+use truemirror_server::{self as server, ListenerOptions, MirrorService};
 use truemirror_wire::member_page::MemberPage;
 
 use crate::active_cluster;
@@ -37,7 +37,7 @@ use crate::mirror_tasks::ProcessParts;
 use crate::mirrors::Mirrors;
 use crate::probes::Probes;
 use crate::role_log::log_roles;
-use crate::service::mirror_service;
+
 use crate::state_watch::StateWatch;
 use crate::state_watermarks::watch_state_watermarks;
 use crate::verdict_watch::watch_verdicts;
@@ -291,7 +291,13 @@ impl<'a> Startup<'a> {
         view: &View,
         status: StatusSource,
     ) -> Result<(), AppError> {
-        let service = mirror_service(view, status).in_group(&self.config.group.id);
+        let service = MirrorService {
+            states: view.states.clone(),
+            process: Arc::new(view.clone()),
+            status,
+            sidecar: Arc::clone(&view.this.sidecar_id),
+            group_id: self.config.group.id.as_str().into(),
+        };
         let options = ListenerOptions::new(&self.config.limits);
         let security = listener_security(&self.config.listener, self.metrics)?;
         if self.config.listener.is_open_to_other_hosts() {

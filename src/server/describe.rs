@@ -45,7 +45,12 @@ impl MirrorService {
 
         let status = (self.status)();
         let mut known_names: BTreeSet<Arc<str>> = model.mirrors().into_keys().collect();
-        known_names.extend((self.mirrors)().into_iter().map(|mirror| mirror.name));
+        known_names.extend(
+            self.process
+                .configured_mirrors()
+                .into_iter()
+                .map(|mirror| mirror.name),
+        );
         let requested_names: BTreeSet<Arc<str>> = if request.mirror_names.is_empty() {
             known_names.clone()
         } else {

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::time::timeout;
@@ -17,6 +18,9 @@ use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise, TopicValue};
+use truemirror_sync::access::left_fences;
+use truemirror_sync::configs::ConfigSync;
+use truemirror_sync::jobs::Jobs;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     MirrorTopicResult, StopMirrorTopicsRequest, TopicRemark, is_for_all,
@@ -46,6 +50,21 @@ fn destination_unlisted(destination: &str) -> CallError {
 
 fn has_source_answered(request: &StopMirrorTopicsRequest, listing: &Listing) -> bool {
     matches!(listing, Listing::Topics(_)) || has_command_reached_source(request)
+}
+
+/// How long the final sync of ACLs, quotas and group configs may take in a failover.
+const LAST_ROUNDS: Duration = Duration::from_secs(2);
+
+/// Syncs the configs of these topics, and the ACLs, quotas and group configs, one last time.
+async fn sync_settings(configs: &ConfigSync, topics: &BTreeSet<Arc<str>>) {
+    // Each job logs its own failure. The topics fail over even if one fails.
+    let _outcomes = tokio::join!(
+        configs.clone().last_round(topics),
+        timeout(
+            LAST_ROUNDS,
+            configs.context.jobs.last_rounds(&Jobs::OF_SETTINGS)
+        )
+    );
 }
 
 impl MirrorService {
@@ -100,20 +119,20 @@ impl MirrorService {
             .collect();
 
         // Wait only briefly for the source's topic list here. The second step waits for it in full.
-        let listing = self
-            .sources
-            .as_ref()
-            .and_then(|sources| sources.list(mirror));
-        let mut listing = listing.unwrap_or_else(|| async { Listing::Gone }.boxed());
+        let running = self.running(mirror);
+        let mut listing = match &running {
+            Some(running) => running.lister.list().boxed(),
+            None => async { Listing::Gone }.boxed(),
+        };
         let early_listing = timeout(LISTING_WAIT, &mut listing).await.ok();
         let listed_so_far = early_listing.as_ref().unwrap_or(&Listing::Unknown);
         let source_ends = self
             .read_source_ends(&request, &recorded, listed_so_far, is_requested)
             .await;
-        if let (Some(Listing::Topics(_)), Some(sources)) = (&early_listing, &self.sources)
+        if let (Some(Listing::Topics(_)), Some(running)) = (&early_listing, &running)
             && !request.dry_run
         {
-            sources.copy_configs(mirror, recorded.clone()).await;
+            Box::pin(sync_settings(&running.configs, &recorded)).await;
         }
         let awaited = self
             .check_waiting_consumers(mirror, &recorded, &patterns, listed_so_far)
@@ -209,11 +228,11 @@ impl MirrorService {
         is_requested: impl Fn(&Arc<str>) -> bool,
     ) -> SourceEnds {
         let is_needed = !request.dry_run && has_source_answered(request, listing);
-        let Some(sources) = self.sources.as_ref().filter(|_| is_needed) else {
+        let mirror = &request.mirror_name;
+        let Some(running) = self.running(mirror).filter(|_| is_needed) else {
             return SourceEnds::new();
         };
 
-        let mirror = &request.mirror_name;
         let mut topics = recorded.clone();
         if let Listing::Topics(listed) = listing {
             topics.extend(listed.keys().cloned());
@@ -222,7 +241,7 @@ impl MirrorService {
             topics.extend(pairing.snapshot().topics.into_keys());
         }
         topics.retain(is_requested);
-        sources.source_ends(mirror, topics).await
+        Box::pin(running.lister.ends(&topics)).await
     }
 
     /// Returns, for each of these topics, what the stop must still copy because the source has
@@ -264,14 +283,14 @@ impl MirrorService {
 
     /// Removes the write fences from the stopped topics, where an earlier switch has left them.
     async fn lift_left_fences(&self, mirror: &str, outcomes: &Outcomes) -> Result<(), CallError> {
-        let Some(sources) = &self.sources else {
+        let Some(running) = self.running(mirror) else {
             return Ok(());
         };
         let accepted = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
         let topics = accepted.map(|(name, _)| Arc::clone(name)).collect();
 
-        let lifted = sources.lift_left_fences(mirror, topics).await;
-        lifted.map_err(|error| CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, error))
+        let lifted = Box::pin(left_fences::lift(&running.lister.context, topics)).await;
+        lifted.map_err(|error| CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, error.to_string()))
     }
 
     /// Returns the topics that have partition states but no state record for the topic yet, unless

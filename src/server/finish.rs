@@ -32,11 +32,8 @@ impl MirrorService {
             names: request.names.into_iter().collect(),
             patterns: parse_patterns(&request.patterns)?,
         };
-        let reporting = self
-            .sources
-            .as_ref()
-            .and_then(|sources| sources.finish_report(mirror, scope));
-        let report = reporting.ok_or(Refusal::UnknownMirror)?.await;
+        let running = self.running(mirror).ok_or(Refusal::UnknownMirror)?;
+        let report = Box::pin(running.inspector.finish_report(&scope)).await;
 
         if !request.dry_run {
             if let Some(blocker) = report.blockers.first() {

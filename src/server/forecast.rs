@@ -1,42 +1,28 @@
-//! Provides the forecast of a failover's loss in a DescribeClusterMirrors response. A callback
+//! Provides the forecast of a failover's loss in a DescribeClusterMirrors response. The mirror
 //! computes the forecast; this file converts it to the wire format.
 
-use std::fmt;
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::join_all;
 use truemirror_domain::failover::forecast::{Forecast, Repeat, UncommittedTransaction, Uncopied};
 use truemirror_domain::types::TopicPartition;
 use truemirror_wire::mirror_rpc::{
     ForecastGroup, ForecastPartition, ForecastTransaction, MirrorForecast,
 };
 
-/// Makes the forecast for the mirror of this name; `None` if this process does not have the mirror.
-type Source = dyn Fn(&str) -> Option<BoxFuture<'static, Forecast>> + Send + Sync;
+use super::mirror_service::MirrorService;
 
-/// Makes forecasts. Cheap to clone.
-#[derive(Clone)]
-pub struct Forecasts(Arc<Source>);
-
-impl fmt::Debug for Forecasts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Forecasts")
-    }
-}
-
-impl Forecasts {
-    /// Calls `source` for each forecast.
-    pub fn new(
-        source: impl Fn(&str) -> Option<BoxFuture<'static, Forecast>> + Send + Sync + 'static,
-    ) -> Self {
-        Self(Arc::new(source))
-    }
-
+impl MirrorService {
     /// Computes the forecasts of these mirrors. Leaves out mirrors that this process does not have.
-    pub(super) async fn of(&self, mirrors: impl Iterator<Item = &Arc<str>>) -> Vec<MirrorForecast> {
+    pub(super) async fn forecasts(
+        &self,
+        mirrors: impl Iterator<Item = &Arc<str>>,
+    ) -> Vec<MirrorForecast> {
         let pending = mirrors.filter_map(|mirror| {
-            let forecast = (self.0)(mirror)?;
-            Some(async move { describe_forecast(Arc::clone(mirror), forecast.await) })
+            let forecaster = self.running(mirror)?.forecaster;
+            Some(async move {
+                describe_forecast(Arc::clone(mirror), Box::pin(forecaster.forecast()).await)
+            })
         });
         join_all(pending).await
     }

@@ -90,9 +90,7 @@ impl MirrorService {
             return None;
         };
 
-        if let Some(sources) = &self.sources
-            && let Some(obstacle) = sources.blocked_command(request.mirror())
-        {
+        if let Some(obstacle) = self.process.blocked_command(request.mirror()) {
             return Some(CallError::new(ErrorCode::NETWORK_EXCEPTION, obstacle).into_response());
         }
 

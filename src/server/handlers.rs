@@ -5,10 +5,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use truemirror_coordinator::ReadModel;
 use truemirror_coordinator::messages::{generation_of, read_result, write_of, write_result};
 use truemirror_domain::shard::TopicChange;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_failover::application_signs::read_signs;
+use truemirror_failover::epochs;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
@@ -29,7 +32,7 @@ use truemirror_wire::mirror_rpc::{
 
 use super::call_error::{CallError, topic_response};
 use super::describe::desired_state_of_mirror;
-use super::mirror_service::MirrorService;
+use super::mirror_service::{ConfiguredMirror, MirrorService};
 use super::service::Service;
 
 /// True if these names fit into a state record, and the partition index is not negative.
@@ -38,17 +41,22 @@ fn is_valid(mirror: &str, topic: &str, index: i32) -> bool {
     valid(mirror) && valid(topic) && index >= 0
 }
 
+/// The configuration of a process can still have a mirror that was deleted, which is not listed.
+fn mirrors_to_list(model: &ReadModel, configured: Vec<ConfiguredMirror>) -> BTreeSet<Arc<str>> {
+    let configured = configured.into_iter().map(|mirror| mirror.name);
+    let undeleted = configured.filter(|name| !model.is_deleted(name));
+    model.mirrors().into_keys().chain(undeleted).collect()
+}
+
 impl Service for MirrorService {
     async fn describe_readiness(
         &self,
         request: DescribeReadinessRequest,
     ) -> DescribeReadinessResponse {
-        match &self.sources {
-            Some(sources) => DescribeReadinessResponse {
-                report: sources.readiness(request).await.into(),
-                ..DescribeReadinessResponse::default()
-            },
-            None => DescribeReadinessResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None),
+        let report = self.process.report(request).await;
+        DescribeReadinessResponse {
+            report: serde_json::to_vec(&report).unwrap_or_default().into(),
+            ..DescribeReadinessResponse::default()
         }
     }
 
@@ -56,12 +64,9 @@ impl Service for MirrorService {
         &self,
         request: DescribeApplicationsRequest,
     ) -> DescribeApplicationsResponse {
-        match &self.sources {
-            Some(sources) => DescribeApplicationsResponse {
-                report: sources.applications(request.mirror_names).await.into(),
-                ..DescribeApplicationsResponse::default()
-            },
-            None => DescribeApplicationsResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None),
+        DescribeApplicationsResponse {
+            report: self.process.applications(request.mirror_names).await.into(),
+            ..DescribeApplicationsResponse::default()
         }
     }
 
@@ -98,33 +103,25 @@ impl Service for MirrorService {
     }
 
     async fn describe_copies(&self, request: DescribeCopiesRequest) -> DescribeCopiesResponse {
-        let Some(sources) = &self.sources else {
-            return DescribeCopiesResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None);
-        };
-
         let unmirrored_topics = self.states.model().hidden_topics(&request.mirror_name);
         DescribeCopiesResponse {
             unmirrored_topics: unmirrored_topics.into_iter().collect(),
-            ..sources.describe_copies(request).await
+            ..self.process.describe_copies(request).await
         }
     }
 
     async fn describe_signs(&self, request: DescribeSignsRequest) -> DescribeSignsResponse {
-        let sources = self.sources.as_ref();
-        match sources.and_then(|sources| sources.signs(&request.mirror_name)) {
-            Some(signs) => DescribeSignsResponse::of(signs.await),
-            None => DescribeSignsResponse::default(),
-        }
+        let Some(running) = self.running(&request.mirror_name) else {
+            return DescribeSignsResponse::default();
+        };
+        DescribeSignsResponse::of(Box::pin(read_signs(&running.lister.context.destination)).await)
     }
 
     async fn describe_followers(
         &self,
         request: DescribeFollowersRequest,
     ) -> DescribeFollowersResponse {
-        match &self.sources {
-            Some(sources) => DescribeFollowersResponse::of(sources.polls(request).await),
-            None => DescribeFollowersResponse::refused(ErrorCode::UNSUPPORTED_VERSION, None),
-        }
+        DescribeFollowersResponse::of(self.process.polls(request).await)
     }
 
     async fn permit_repairs(&self, request: PermitRepairsRequest) -> PermitRepairsResponse {
@@ -183,10 +180,7 @@ impl Service for MirrorService {
         let model = self.states.model();
         let recorded_mirrors = model.mirrors();
 
-        let mut names: BTreeSet<Arc<str>> = recorded_mirrors.keys().cloned().collect();
-        let configured = (self.mirrors)().into_iter().map(|mirror| mirror.name);
-        // The configuration of a process can still have a mirror that was deleted.
-        names.extend(configured.filter(|name| !model.is_deleted(name)));
+        let names = mirrors_to_list(model, self.process.configured_mirrors());
 
         let mirrors = names.into_iter().map(|name| {
             let topics = model.topics(&name);
@@ -232,16 +226,14 @@ impl Service for MirrorService {
         let mut forecasts = Vec::new();
         if request.forecast {
             let names = mirrors.iter().map(|mirror| &mirror.mirror_name);
-            forecasts = self.forecasts.of(names).await;
+            forecasts = self.forecasts(names).await;
         }
 
         let mut epoch_forecasts = Vec::new();
-        if request.epoch_forecast
-            && let Some(sources) = &self.sources
-        {
+        if request.epoch_forecast {
             for mirror in &mirrors {
-                if let Some(forecast) = sources.epochs(&mirror.mirror_name) {
-                    epoch_forecasts.push(forecast.await);
+                if let Some(running) = self.running(&mirror.mirror_name) {
+                    epoch_forecasts.push(Box::pin(epochs::forecast(&running.lister.context)).await);
                 }
             }
         }
@@ -250,10 +242,8 @@ impl Service for MirrorService {
         // each reads the logs of both clusters.
         let mut removals = Vec::new();
         for query in request.removal_queries {
-            if let Some(sources) = &self.sources
-                && let Some(preview) = sources.removals(query)
-            {
-                removals.push(preview.await);
+            if let Some(running) = self.running(&query.mirror_name) {
+                removals.push(Box::pin(running.previews.answer(&query)).await);
             }
         }
 
@@ -263,9 +253,9 @@ impl Service for MirrorService {
             epoch_forecasts,
             removals,
             lookup_results,
-            members: (self.members)(),
+            members: self.process.members(),
             answering: Some(Arc::clone(&self.sidecar)),
-            group_id: self.group_id.clone(),
+            group_id: Some(Arc::clone(&self.group_id)),
             ..DescribeClusterMirrorsResponse::default()
         }
     }
@@ -358,13 +348,11 @@ fn malformed<R: MirrorResponse>() -> R {
 mod tests {
     use truemirror_coordinator::Handle;
     use truemirror_domain::state_topic::values::{MirrorValue, StateKey, StateRecord, StateValue};
-    use truemirror_domain::status::Status;
 
     use super::*;
-    use crate::{ConfiguredMirror, Forecasts};
 
-    #[tokio::test]
-    async fn a_deleted_mirror_is_not_listed_even_if_it_is_still_configured() {
+    #[test]
+    fn a_deleted_mirror_is_not_listed_even_if_it_is_still_configured() {
         let record = |name: &str, value| StateRecord {
             key: StateKey::Mirror {
                 mirror: name.into(),
@@ -380,17 +368,8 @@ mod tests {
             filter: Default::default(),
             source_bootstrap: "s:1".into(),
         });
-        let service = MirrorService::new(
-            states,
-            Arc::new(move || configured.to_vec()),
-            Arc::new(Status::default),
-            Arc::new(Vec::new),
-            "one".into(),
-            Forecasts::new(|_| None),
-        );
-        let request = ListClusterMirrorsRequest::default();
-        let listed = service.list_cluster_mirrors(request).await.mirrors;
-        let names: Vec<&str> = listed.iter().map(|one| &*one.mirror_name).collect();
+        let listed = mirrors_to_list(states.model(), configured.to_vec());
+        let names: Vec<&str> = listed.iter().map(|name| &**name).collect();
         assert_eq!(names, ["m", "new"]);
     }
 }

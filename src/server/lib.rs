@@ -51,11 +51,9 @@ use self::command_log::CommandLog;
 use self::connection::Connection;
 use self::connection_error::{ConnectionError, ErrorLog};
 use self::dispatch::Dispatch;
-pub use self::forecast::Forecasts;
+
 use self::login::Login;
-pub use self::mirror_service::{
-    ConfiguredMirror, MembersSource, MirrorService, MirrorsSource, Sources, StatusSource,
-};
+pub use self::mirror_service::{ConfiguredMirror, MirrorService, Process, RunningMirror};
 pub use self::service::Service;
 use self::users_watch::watch_users;
 

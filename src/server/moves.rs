@@ -5,8 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_domain::shard::Refusal;
-use truemirror_readiness::{Finding, SwitchVerdict};
+use truemirror_readiness::{Depth, Finding, SwitchVerdict};
 use truemirror_wire::configs_record::MismatchesFields;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::failover_record::StopFields;
@@ -57,8 +58,10 @@ impl MirrorService {
     /// Fails if this process knows that a stop could not complete now. The error is retriable, so
     /// the command waits until another process has taken over the work.
     fn check_stop_possible(&self, mirror: &str, dry_run: bool) -> Result<(), CallError> {
-        let sources = self.sources.as_ref().filter(|_| !dry_run);
-        match sources.and_then(|sources| sources.blocked_stop(mirror)) {
+        if dry_run {
+            return Ok(());
+        }
+        match self.process.blocked_stop(mirror) {
             Some(obstacle) => Err(CallError::new(
                 ErrorCode::COORDINATOR_NOT_AVAILABLE,
                 obstacle,
@@ -114,9 +117,9 @@ impl MirrorService {
         if request.preparation_id != 0 {
             return Box::pin(self.prepared_switch(request)).await;
         }
-        let Some(sources) = self.configured(mirror).and(self.sources.as_ref()) else {
+        if self.configured(mirror).is_none() {
             return self.switch_at_coordinator(request).await;
-        };
+        }
 
         let patterns = parse_patterns(&request.options.patterns)?;
         let mut names = request.options.names.clone();
@@ -125,7 +128,8 @@ impl MirrorService {
             names.binary_search_by(|name| (**name).cmp(topic)).is_ok() || patterns.matches(topic)
         };
 
-        let report = sources.switch_report(mirror).await;
+        let for_verdict = Depth::Lag.request(Some(mirror), SILENT);
+        let report = self.process.report(for_verdict).await;
         if !report
             .mirrors
             .iter()

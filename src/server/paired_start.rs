@@ -92,12 +92,9 @@ impl MirrorService {
     /// brokers. `status` advises a start in that case, and the mirror is about to move to a better
     /// connected process.
     async fn check_own_path(&self, pairing: &Pairing) -> Result<(), CallError> {
-        let Some(sources) = &self.sources else {
-            return Ok(());
-        };
         let names = &pairing.names;
 
-        if !sources.lacks_path_to_source(&names.mirror).await {
+        if !self.process.lacks_path_to_source(&names.mirror).await {
             return Ok(());
         }
 

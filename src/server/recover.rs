@@ -217,11 +217,11 @@ impl MirrorService {
         let accepted = model.noted_topics(NoteKind::UnreadEndsAccepted, mirror);
         topics.retain(|topic| !is_rescue_topic(topic) && !accepted.contains(topic));
 
-        let sources = self.sources.as_ref().filter(|_| !topics.is_empty());
-        match sources.and_then(|sources| sources.unread_for_finish(mirror, topics)) {
-            Some(reading) => reading.await.into_iter().collect(),
-            None => BTreeSet::new(),
-        }
+        let Some(running) = self.running(mirror).filter(|_| !topics.is_empty()) else {
+            return BTreeSet::new();
+        };
+        let unread = Box::pin(running.inspector.unread_for_finish(topics)).await;
+        unread.into_iter().collect()
     }
 
     /// Returns those of `topics` that a source which looks wiped does not have now.
@@ -231,11 +231,10 @@ impl MirrorService {
         topics: &BTreeSet<Arc<str>>,
     ) -> BTreeSet<Arc<str>> {
         let model = self.states.model();
-        let sources = model.wipe(mirror).and(self.sources.as_ref());
-        let Some(listing) = sources.and_then(|sources| sources.list(mirror)) else {
+        let Some(running) = model.wipe(mirror).and_then(|_| self.running(mirror)) else {
             return BTreeSet::new();
         };
-        let Listing::Topics(listed) = listing.await else {
+        let Listing::Topics(listed) = Box::pin(running.lister.list()).await else {
             return BTreeSet::new();
         };
 

@@ -224,10 +224,9 @@ impl MirrorService {
         // A mistyped topic name must not leave a state record behind, so keep only the topics that
         // exist on the source.
         if let Some(first) = new.first()
-            && let Some(sources) = &self.sources
-            && let Some(listing) = sources.list(mirror)
+            && let Some(running) = self.running(mirror)
         {
-            let Listing::Topics(listed) = listing.await else {
+            let Listing::Topics(listed) = Box::pin(running.lister.list()).await else {
                 let message = format!(
                     "topic {first} is new to mirror {mirror}, and the source is not listing its \
                      topics; nothing was started; try again when the source is reachable"

@@ -26,7 +26,10 @@ impl MirrorService {
     /// with the other options, so a process of any version that resumes the switch sets it too.
     pub(super) async fn add_implied_fence(&self, request: &mut StopMirrorTopicsRequest) {
         let options = &mut request.switch;
-        let Some(sources) = self.sources.as_ref().filter(|_| !options.fence) else {
+        let Some(running) = self
+            .running(&request.mirror_name)
+            .filter(|_| !options.fence)
+        else {
             return;
         };
         // `switch` rejects the request then.
@@ -43,10 +46,8 @@ impl MirrorService {
             .into_keys()
             .filter(|topic| names.contains(topic) || patterns.matches(topic));
 
-        let checking = sources.implies_fence(mirror, selected.collect());
-        if let Some(is_implied) = checking {
-            options.fence = is_implied.await;
-        }
+        let selected: Vec<_> = selected.collect();
+        options.fence = Box::pin(running.switcher.implies_fence(&selected)).await;
     }
 
     /// Returns `None` if the preparation is still running or is no longer valid.
@@ -71,12 +72,9 @@ impl MirrorService {
         }
 
         // Only a process that has the mirror in its configuration can run the switch.
-        let sources = self.configured(&mirror).and(self.sources.as_ref());
-        let sources = sources.ok_or(Refusal::UnknownMirror)?;
-        if !dry_run
-            && !sources.confirm_preparation(&mirror, preparation_id)
-            && preparation_id.is_some()
-        {
+        let running = self.running(&mirror).ok_or(Refusal::UnknownMirror)?;
+        let switcher = &running.switcher;
+        if !dry_run && !switcher.preparations.confirm(preparation_id) && preparation_id.is_some() {
             return Ok(None);
         }
 
@@ -129,10 +127,8 @@ impl MirrorService {
         }
 
         if !dry_run && !result.was_running && result.topics.is_empty() {
-            let repeating = sources
-                .repeat_switch(&mirror, options)
-                .ok_or(Refusal::UnknownMirror)?;
-            result.active = repeating.await.into_iter().map(Arc::from).collect();
+            let warnings = Box::pin(switcher.repeat(&options)).await;
+            result.active = warnings.into_iter().map(Arc::from).collect();
             return Ok(Some(result));
         }
         if !dry_run || result.was_running || result.topics.is_empty() {
@@ -140,13 +136,9 @@ impl MirrorService {
         }
 
         if let Some(id) = preparation_id {
-            let preparing = sources.prepare_switch(&mirror, id, options, result);
-            return Ok(preparing.ok_or(Refusal::UnknownMirror)?.await);
+            return Ok(Box::pin(switcher.preparations.poll(id, options, result)).await);
         }
-        let checking = sources
-            .check_switch(&mirror, options, result)
-            .ok_or(Refusal::UnknownMirror)?;
-        Ok(Some(checking.await))
+        Ok(Some(switcher.dry_run(options, result).await))
     }
 
     /// Records the switch command in the state topic for the topics that are already active on the

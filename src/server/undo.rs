@@ -8,6 +8,7 @@ use truemirror_config::NamePatterns;
 use truemirror_domain::failover::additions::Listing;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
+use truemirror_sync::topics::stop::waiting_consumers;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::call_error::CallError;
@@ -45,10 +46,14 @@ impl MirrorService {
 
         let topics = requested.iter().filter(may_be_deleted).filter(is_moving);
         let topics: Vec<_> = topics.cloned().collect();
-        let Some(sources) = self.sources.as_ref().filter(|_| !topics.is_empty()) else {
+        if topics.is_empty() {
             return Ok(BTreeSet::new());
+        }
+        let reading = async {
+            let source = self.running(mirror)?.lister.context.source;
+            waiting_consumers::read(&source, topics.clone()).await
         };
-        let Some(waiting) = sources.waiting_consumers(mirror, topics.clone()).await else {
+        let Some(waiting) = Box::pin(reading).await else {
             return Ok(topics.into_iter().collect());
         };
 
