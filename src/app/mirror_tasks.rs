@@ -98,8 +98,7 @@ impl MirrorBuilder<'_> {
         let mirror = self.mirror;
         let (sets, topics) = watch::channel(Arc::default());
         let context = self.context(topics)?;
-        let upstream = Upstream::default();
-        self.set_pairing(&context, &upstream);
+        self.set_pairing(&context);
         let takeover = self.takeover(&context);
 
         // On this channel, the data path asks for the config overrides of a mirrored topic to be
@@ -110,7 +109,6 @@ impl MirrorBuilder<'_> {
             context: context.clone(),
             exclude: mirror.topics.config_exclude.clone(),
             hold: hold.clone(),
-            upstream: upstream.clone(),
         };
         let (status, shown_status) = watch::channel(Arc::new(self.first_status(&context)));
         let (switch_rounds, switch_requests) = SwitchRounds::channel();
@@ -127,7 +125,6 @@ impl MirrorBuilder<'_> {
         let fences = Arc::new(self.fences(&context));
         let mut jobs = vec![groups::run(
             context.clone(),
-            upstream.clone(),
             mirror.groups.clone(),
             last_round_requests,
             switch_requests,
@@ -135,18 +132,11 @@ impl MirrorBuilder<'_> {
         jobs.extend(self.other_jobs(&view, Arc::clone(&fences)));
 
         let options = self.topics_options(last_round, fences, takeover.clone());
-        let on_unselected = mirror.topics.on_unselected;
-        let preparing = topics::run(
-            context.clone(),
-            options,
-            upstream.clone(),
-            on_unselected,
-            sets,
-            hold_requests,
-        );
+
+        let preparing = topics::run(context.clone(), options, sets, hold_requests);
 
         let parts = self.data_path_parts(&context, hold, status, observer_requests, takeover);
-        let copying = truemirror_mirror::run(parts, upstream);
+        let copying = truemirror_mirror::run(parts);
 
         let tasks = MirrorTasks {
             context,
@@ -205,6 +195,7 @@ impl MirrorBuilder<'_> {
             source_cluster_id: mirror.source.cluster_id.as_deref().map(Arc::from),
             topics,
             states: process.states.clone(),
+            upstream: Upstream::default(),
             metrics: process.metrics.clone(),
             jobs: Arc::new(Jobs::new(
                 name.into(),
@@ -218,7 +209,7 @@ impl MirrorBuilder<'_> {
         })
     }
 
-    fn set_pairing(&self, context: &MirrorContext, upstream: &Upstream) {
+    fn set_pairing(&self, context: &MirrorContext) {
         // A drill (a failover rehearsal) copies the settings of its mirror, but runs in one
         // direction only. So it is not linked to a mirror in the opposite direction.
         let pairing = if is_of_drill(&self.mirror.name) {
@@ -233,7 +224,7 @@ impl MirrorBuilder<'_> {
                 self.mirror,
                 clusters,
                 context.states.model(),
-                upstream,
+                &context.upstream,
             )
         };
         context.states.set_pairing(&self.mirror.name, pairing);
@@ -278,19 +269,17 @@ impl MirrorBuilder<'_> {
         takeover: Option<Takeover>,
     ) -> MirrorView {
         let Self { config, mirror, .. } = *self;
-        let ConfigSync {
-            context, upstream, ..
-        } = &configs;
+        let context = &configs.context;
 
         let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter)
             .with_states(context.states.model())
-            .with_origins(upstream, &context.destination);
+            .with_origins(&context.upstream, &context.destination);
         let lister = Lister {
             context: context.clone(),
             selector,
             on_divergence: mirror.policy.on_divergence,
         };
-        let write_fence = WriteFence::new(context.clone(), upstream.clone());
+        let write_fence = WriteFence::new(context.clone());
         let inspector = Inspector::new(
             config,
             mirror,
@@ -299,7 +288,7 @@ impl MirrorBuilder<'_> {
                 destination: &context.destination,
             },
             context.states.model(),
-            upstream,
+            &context.upstream,
             context.states.pairing(&mirror.name),
         )
         .in_process(&context.states);
@@ -363,9 +352,7 @@ impl MirrorBuilder<'_> {
         fences: Arc<StandbyFences>,
     ) -> Vec<BoxFuture<'static, ()>> {
         let mirror = self.mirror;
-        let ConfigSync {
-            context, upstream, ..
-        } = &view.configs;
+        let context = &view.configs.context;
         let mut jobs = Vec::new();
 
         if let Some(filter) = self.copied_groups() {
@@ -406,11 +393,7 @@ impl MirrorBuilder<'_> {
             // configuration has created.
             fences::run(fences),
             view.write_fence.clone().run(),
-            source_watch::run(
-                context.clone(),
-                view.lister.selector.clone(),
-                upstream.clone(),
-            ),
+            source_watch::run(context.clone(), view.lister.selector.clone()),
         ]);
 
         if mirror.topics.start != Start::Earliest {
@@ -423,7 +406,7 @@ impl MirrorBuilder<'_> {
         }
         if !mirror.acls.filter.is_empty() {
             let filter = mirror.acls.filter.clone();
-            jobs.push(acls::run(context.clone(), filter, upstream.clone()));
+            jobs.push(acls::run(context.clone(), filter));
         }
         if mirror.quotas.sync {
             let client_id = self.config.destination.connection.client_id.as_str();
@@ -458,12 +441,8 @@ impl MirrorBuilder<'_> {
         TopicsOptions {
             filter: mirror.topics.filter.clone(),
             earlier: self.earlier_filters.clone(),
-            config_exclude: mirror.topics.config_exclude.clone(),
-            replication_factor: mirror.topics.replication_factor,
-            on_divergence: mirror.policy.on_divergence,
-            rescue: mirror.policy.rescue,
-            keep_deleted: mirror.policy.keep_deleted,
-            prefix_limit: mirror.fill.longest_lead_in(),
+            on_unselected: mirror.topics.on_unselected,
+            settings: Settings::of(mirror, self.config.destination.connection.request_timeout),
             state_topic: self.config.state.topic.as_str().into(),
             fingerprint: mirror.fingerprint(),
             compared: self.clusters_differ.clone(),
@@ -497,6 +476,7 @@ impl MirrorBuilder<'_> {
             metrics: context.metrics.clone(),
             wall_clock_ms,
             states: context.states.clone(),
+            upstream: context.upstream.clone(),
             group: self.process.group.clone(),
             wait_without_barrier: self.config.group.session_timeout + DRAIN,
             takeover,

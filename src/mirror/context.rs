@@ -62,6 +62,8 @@ pub struct MirrorParts {
     pub wall_clock_ms: fn() -> i64,
     /// The states of the partitions in the state topic.
     pub states: Handle,
+    /// The state topic on the source, if it has one.
+    pub upstream: Upstream,
     /// The group through which the truemirror processes share partitions. It tells which partitions
     /// are assigned to this process.
     pub group: GroupHandle,
@@ -93,8 +95,6 @@ pub(crate) struct Context {
     pub(crate) topics: Arc<TopicSet>,
     pub(crate) ownership: Ownership,
     pub(crate) members: Members,
-    /// A view of the state topic on the source cluster.
-    pub(crate) upstream: Upstream,
     /// The topics that share groups consume. Their batches must not be merged.
     pub(crate) shared_topics: SharedTopics,
     /// How long the destination remembers an idle producer (`producer.id.expiration.ms`). No
@@ -106,13 +106,12 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn new(parts: MirrorParts, upstream: Upstream) -> Self {
+    pub(crate) fn new(parts: MirrorParts) -> Self {
         Self {
             name: parts.config.name.as_str().into(),
             topics: Arc::default(),
             ownership: Ownership::new(parts.group.clone()),
             members: Members::default(),
-            upstream,
             shared_topics: SharedTopics::default(),
             producer_expiration: None,
             started_at: Instant::now(),

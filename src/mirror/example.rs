@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use truemirror_config::Config;
-use truemirror_coordinator::Handle;
+use truemirror_coordinator::{Handle, Upstream};
 use truemirror_domain::append::DRAIN;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::throughput::fetch_sessions::SessionRules;
@@ -22,7 +22,7 @@ use truemirror_kafka::membership::GroupHandle;
 use truemirror_metrics::Metrics;
 
 use crate::MirrorParts;
-use crate::observer::ObserverRequests;
+use crate::observer::Observer;
 
 pub(crate) const CONFIG: &str = r#"
 [destination]
@@ -94,7 +94,8 @@ pub fn parts(
         topics: sets,
         hold,
         status: watch::Sender::default(),
-        observer_requests: ObserverRequests::default(),
+        observer_requests: Observer::channel().1,
+        upstream: Upstream::default(),
         metrics,
         wall_clock_ms: || 1_700_000_000_000,
         states,

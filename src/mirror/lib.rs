@@ -54,7 +54,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
-use truemirror_coordinator::Upstream;
 use truemirror_domain::append::{AppendMachine, Effect, EndRead, PRODUCER_EXPIRATION};
 use truemirror_domain::partition::{Event, State};
 use truemirror_domain::side::{BySide, Side};
@@ -91,8 +90,8 @@ pub const TAKEOVER_GRACE: Duration = Duration::from_secs(10);
 /// Runs the data path of one mirror until `parts.stop` is cancelled. Then it awaits the responses
 /// in flight.
 #[truemirror_host::boxed]
-pub async fn run(parts: MirrorParts, upstream: Upstream) {
-    Mirror::new(parts, upstream).run().await;
+pub async fn run(parts: MirrorParts) {
+    Mirror::new(parts).run().await;
 }
 
 struct Mirror {
@@ -126,8 +125,8 @@ struct Mirror {
 }
 
 impl Mirror {
-    fn new(parts: MirrorParts, upstream: Upstream) -> Self {
-        let cx = Context::new(parts, upstream);
+    fn new(parts: MirrorParts) -> Self {
+        let cx = Context::new(parts);
 
         let mut effects = Effects::default();
         for timer in [

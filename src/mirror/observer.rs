@@ -42,13 +42,6 @@ impl Observer {
     }
 }
 
-impl Default for ObserverRequests {
-    fn default() -> Self {
-        let (_, requests) = Observer::channel();
-        requests
-    }
-}
-
 impl ObserverRequests {
     /// Waits for the next request, and returns the channel for its reply. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<Reply> {

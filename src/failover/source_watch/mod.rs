@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
-use truemirror_coordinator::{TopicSelector, Upstream};
+use truemirror_coordinator::TopicSelector;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::forgotten_producers::{
     PartitionCheck, Successor, add_producers, aged, deleted, listed, rotate_to,
@@ -49,12 +49,11 @@ const NAME_CHARS: usize = 200;
 /// watched, because they were not stopped by a failover. `upstream` is the state topic on the
 /// source.
 #[truemirror_host::boxed]
-pub async fn run(context: MirrorContext, selector: TopicSelector, upstream: Upstream) {
+pub async fn run(context: MirrorContext, selector: TopicSelector) {
     let job = WatchJob {
         context: context.clone(),
         next_full_round: Instant::now(),
         selector,
-        upstream,
         watched_since: BTreeMap::new(),
         missing: BTreeSet::new(),
         first_unread: None,
@@ -68,8 +67,6 @@ struct WatchJob {
     /// watches of newly stopped topics.
     next_full_round: Instant,
     selector: TopicSelector,
-    /// The state topic on the source, which shows failbacks and reverse mirrors.
-    upstream: Upstream,
     /// When this process started watching each topic.
     watched_since: BTreeMap<Arc<str>, Instant>,
     /// The topics that the source did not have when it was last asked.
@@ -189,7 +186,7 @@ impl WatchJob {
         // reading that topic after the end offsets reveals any failback that explains records below
         // them.
         if has_changed_end_offsets(topics, &ends) {
-            self.upstream.catch_up(source).await;
+            self.context.upstream.catch_up(source).await;
         }
 
         let looks = self.plan_reads(topics, &ends);
@@ -306,9 +303,14 @@ impl WatchJob {
             };
             let count = i32::try_from(watch.partitions.len()).unwrap_or(0);
 
-            let successors =
-                self.upstream
-                    .successors(mirror, model, cluster_id.as_ref(), name, ids, count);
+            let successors = self.context.upstream.successors(
+                mirror,
+                model,
+                cluster_id.as_ref(),
+                name,
+                ids,
+                count,
+            );
             if successors.contains(&Successor::HasReturned) {
                 *watch = watch.ended();
             }

@@ -161,13 +161,7 @@ impl Switcher {
             .chain(options.names.clone())
             .collect();
 
-        late_groups::carry(
-            context,
-            &self.configs.upstream,
-            &self.group_filter,
-            &selected,
-        )
-        .await
+        late_groups::carry(context, &self.group_filter, &selected).await
     }
 
     /// Handles a switch whose topics have already moved, for which only consumer offsets may still

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 use tracing::{debug, info, warn};
-use truemirror_coordinator::{ReadModel, Upstream};
+use truemirror_coordinator::ReadModel;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::shard::FenceChange;
@@ -53,8 +53,6 @@ struct WarnedFences {
 #[derive(Clone, Debug)]
 pub struct WriteFence {
     context: MirrorContext,
-    /// The state topic on the source, in which the reverse mirror keeps its state records.
-    upstream: Upstream,
     /// Locked while fences are set or removed. Otherwise the background job could find a fence
     /// without an ACL, and drop it from the state record just before the ACL is created.
     changing: Arc<Mutex<()>>,
@@ -62,10 +60,9 @@ pub struct WriteFence {
 
 impl WriteFence {
     /// Creates the handle, without sending a request.
-    pub fn new(context: MirrorContext, upstream: Upstream) -> Self {
+    pub fn new(context: MirrorContext) -> Self {
         Self {
             context,
-            upstream,
             changing: Arc::default(),
         }
     }
@@ -118,7 +115,7 @@ impl WriteFence {
         }
 
         // Our copy of the source's state topic can be stale, so update it before rejecting.
-        self.upstream.catch_up(&self.context.source).await;
+        self.context.upstream.catch_up(&self.context.source).await;
         let stopping = self.stopping_upstream(topics);
         if !stopping.is_empty() {
             return Err(WriteFenceError::EarlierStop {
@@ -223,7 +220,7 @@ impl WriteFence {
         &self,
         mut topics: Vec<Arc<str>>,
     ) -> Result<Vec<Arc<str>>, WriteFenceError> {
-        self.upstream.catch_up(&self.context.source).await;
+        self.context.upstream.catch_up(&self.context.source).await;
         let fences = self.current_fences().await?;
         topics.retain(|topic| fences.owns(topic));
         Ok(topics)
@@ -354,7 +351,8 @@ impl WriteFence {
             return true;
         }
 
-        self.upstream
+        self.context
+            .upstream
             .read_to_end(&context.source, ROUND_PAUSE)
             .await
     }
@@ -378,7 +376,7 @@ impl WriteFence {
     }
 
     fn upstream_records(&self) -> UpstreamRecords {
-        let model = self.upstream.model();
+        let model = self.context.upstream.model();
         model.map(ReadModel::topics_of_all).unwrap_or_default()
     }
 

@@ -177,6 +177,7 @@ fn cause_to_wait(partition: &Partition, cx: &Context) -> Option<String> {
     // placeholder records in it to keep offsets identical. A comparison would take them for real
     // records, and an initial copy would not see which offsets are really empty.
     let mirror = cx
+        .parts
         .upstream
         .filling(partition.name(), partition.source_topic_id())?;
     Some(format!(

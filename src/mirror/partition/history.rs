@@ -50,7 +50,7 @@ impl Partition {
     /// Returns the newest turn, and the offsets at which log compaction may have removed records.
     pub(crate) fn history(&self, cx: &Context) -> PartitionHistory {
         let here = cx.parts.states.model();
-        let there = cx.upstream.model();
+        let there = cx.parts.upstream.model();
         let notes = compaction_notes(&cx.name, here, there, &self.name.topic, self.topic_ids());
 
         let common = self.newest_turn(cx);
@@ -99,7 +99,7 @@ impl Partition {
     }
 
     fn has_source_with_unintended_retention(&self, cx: &Context) -> bool {
-        let source_model = cx.upstream.model();
+        let source_model = cx.parts.upstream.model();
         source_model.is_some_and(|model| {
             model.has_unintended_retention(&self.name.topic, self.source_topic_id)
         })
@@ -173,7 +173,7 @@ impl Partition {
         self.first_offset = model.first_offset(&self.name, ids);
 
         let noted_here = model.first_offset(&self.name, ids.reversed());
-        let noted_at_source = cx.upstream.only_original_below(&self.name, ids);
+        let noted_at_source = cx.parts.upstream.only_original_below(&self.name, ids);
         self.kept_below = noted_here.max(noted_at_source).min(log_end);
     }
 
@@ -197,7 +197,7 @@ impl Partition {
             return;
         }
 
-        let source_model = cx.upstream.model();
+        let source_model = cx.parts.upstream.model();
         let noted =
             source_model.and_then(|model| model.active_from(&self.name, self.source_topic_id));
 

@@ -108,7 +108,7 @@ impl Harness {
         let clusters = BySide::from_fn(cluster);
         let (parts, channels) = parts(clusters, 1, states, group, metrics);
         parts.source_contact.answered();
-        let mirror = Mirror::new(parts, Upstream::default());
+        let mirror = Mirror::new(parts);
         let mut harness = Self {
             mirror,
             membership,

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use truemirror_coordinator::{InMemory, RequestScript, Upstream};
+use truemirror_coordinator::{InMemory, RequestScript};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::throughput::fetch_sessions::SessionRules;
@@ -108,7 +108,7 @@ impl Process {
         let mut tasks = JoinSet::new();
         let contact = Arc::clone(&parts.source_contact);
         tasks.spawn(refresh_metadata(parts.source.clone(), contact));
-        tasks.spawn(freezable(run(parts, Upstream::default()), is_frozen));
+        tasks.spawn(freezable(run(parts), is_frozen));
 
         Self {
             witness,

@@ -20,7 +20,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, info};
 use truemirror_config::AclFilter;
-use truemirror_coordinator::Upstream;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::failback::paired_acls::PairedAcls;
@@ -55,7 +54,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Copies the ACLs that fit `filter` until the mirror stops.
 #[truemirror_host::boxed]
-pub async fn run(context: MirrorContext, filter: AclFilter, upstream: Upstream) {
+pub async fn run(context: MirrorContext, filter: AclFilter) {
     let schedule = Schedule {
         interval: context.refresh_interval,
         deadline: DEADLINE,
@@ -63,7 +62,6 @@ pub async fn run(context: MirrorContext, filter: AclFilter, upstream: Upstream) 
     let job = AclCopy {
         context: context.clone(),
         filter,
-        upstream,
         begun: Instant::now(),
         unwanted: BTreeSet::new(),
         without_authorizer: None,
@@ -93,8 +91,6 @@ impl RoundStats {
 struct AclCopy {
     context: MirrorContext,
     filter: AclFilter,
-    /// The state topic of the source cluster, if it has one.
-    upstream: Upstream,
     begun: Instant,
     /// The mirror's ACLs that the last round found unwanted. An ACL is removed only if two rounds
     /// in a row find it unwanted: a broker that lags may not show a new ACL yet.
@@ -335,6 +331,7 @@ impl AclCopy {
         // listed for the first time.
         let is_listed = !self.context.topics.borrow().topics.is_empty();
         let is_loading = self
+            .context
             .upstream
             .model()
             .is_some_and(|model| !model.is_loaded());
@@ -352,8 +349,8 @@ impl AclCopy {
             return Err(AclError::unreached("the state topic of the source"));
         }
 
-        self.upstream.catch_up(&self.context.source).await;
-        let source_model = self.upstream.model();
+        self.context.upstream.catch_up(&self.context.source).await;
+        let source_model = self.context.upstream.model();
         let returning = source_model.map(|model| model.acls_from(&self.context.destination));
         Ok(returning.unwrap_or_default())
     }
@@ -365,9 +362,9 @@ impl AclCopy {
             return Ok(BTreeSet::new());
         }
 
-        self.upstream.catch_up(&self.context.source).await;
+        self.context.upstream.catch_up(&self.context.source).await;
         let model = self.context.states.model();
-        let fences = model.fence_rules(self.upstream.model());
+        let fences = model.fence_rules(self.context.upstream.model());
 
         // Read the ACLs again after the state records. A fence's ACL is deleted before its state
         // record, so a fence that was just removed could otherwise look like an administrator's

@@ -27,7 +27,6 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 use truemirror_config::NamePatterns;
-use truemirror_coordinator::Upstream;
 use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::{BySide, Side};
@@ -94,8 +93,6 @@ pub struct ConfigSync {
     pub exclude: NamePatterns,
     /// Takes the names of topics whose config overrides must be reapplied.
     pub hold: mpsc::Sender<Arc<str>>,
-    /// The source's state topic.
-    pub upstream: Upstream,
 }
 
 impl ConfigSync {
@@ -136,7 +133,6 @@ impl ConfigSync {
             context: self.context,
             exclude: self.exclude,
             hold: self.hold,
-            upstream: self.upstream,
             upstream_version: None,
             is_last: false,
             ledger: Ledger::default(),
@@ -152,7 +148,6 @@ struct ConfigCopy {
     context: MirrorContext,
     exclude: NamePatterns,
     hold: mpsc::Sender<Arc<str>>,
-    upstream: Upstream,
     /// The version of the source's state topic at the last round. A change triggers a full
     /// comparison.
     upstream_version: Option<u64>,
@@ -232,7 +227,7 @@ impl ReportedJob for ConfigCopy {
         self.retention_changes
             .retain(|topic, _| held.contains_key(topic));
 
-        let upstream_version = self.upstream.version();
+        let upstream_version = self.context.upstream.version();
         if Instant::now() < self.next_comparison && upstream_version == self.upstream_version {
             if let Err(error) = self.watch_retention(held.keys()).await {
                 debug!(
@@ -475,7 +470,7 @@ impl ConfigCopy {
         // The source topic may itself be the destination of another mirror, and have config
         // overrides. Its real values are then in the source's state topic. They are read both
         // before and after the configs, because the overrides can be removed in between.
-        let upstream = self.upstream.clone();
+        let upstream = self.context.upstream.clone();
         let restored = |topic: &Arc<str>| {
             let source_topic_id = held.get(topic).map(|held| held.topic_ids.source);
             upstream.restored(topic, source_topic_id.unwrap_or_default())

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use tracing::info;
 use truemirror_config::NameFilter;
-use truemirror_coordinator::Upstream;
 use truemirror_domain::failover::forgotten_producers::Successor;
 use truemirror_domain::migration::late_offsets::{CarryFacts, LateOffset, LeftOut};
 use truemirror_domain::names::abridged;
@@ -55,7 +54,6 @@ struct Omitted {
 #[truemirror_host::boxed]
 pub async fn carry(
     context: &MirrorContext,
-    upstream: &Upstream,
     filter: &NameFilter,
     requested: &Names,
 ) -> Result<Vec<String>, RoundError> {
@@ -93,7 +91,6 @@ pub async fn carry(
 
     let late = LateGroups {
         context,
-        upstream,
         on_old,
         on_new,
         shares,
@@ -136,7 +133,6 @@ fn moved_topics(context: &MirrorContext) -> Names {
 /// The offsets of the groups in the moved topics.
 struct LateGroups<'c> {
     context: &'c MirrorContext,
-    upstream: &'c Upstream,
     on_old: OffsetsByGroup,
     on_new: BTreeMap<Arc<str>, DestinationGroup>,
     shares: Names,
@@ -267,7 +263,7 @@ impl LateGroups<'_> {
 
         let (old_logs, _) = logs(source, partitions.clone(), *request_timeout).await;
         let (new_logs, _) = logs(destination, partitions.clone(), *request_timeout).await;
-        self.upstream.catch_up(source).await;
+        self.context.upstream.catch_up(source).await;
 
         let unread =
             |name: &TopicPartition| retriable(format!("the logs of {name} cannot be compared yet"));
@@ -337,7 +333,7 @@ impl LateGroups<'_> {
             .map_or(0, |listed| listed.partitions.len());
         let count = i32::try_from(count).unwrap_or(0);
         let cluster_id = destination.cluster_id();
-        let successors = self.upstream.successors(
+        let successors = self.context.upstream.successors(
             mirror,
             states.model(),
             cluster_id.as_ref(),

@@ -55,7 +55,6 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use truemirror_config::Groups;
-use truemirror_coordinator::Upstream;
 
 pub use self::last_round::LastRound;
 use self::last_round::{LastRoundRequest, gather_requests};
@@ -72,7 +71,6 @@ use crate::jobs::context::MirrorContext;
 #[truemirror_host::boxed]
 pub async fn run(
     context: MirrorContext,
-    upstream: Upstream,
     settings: Groups,
     mut last_rounds: mpsc::Receiver<LastRoundRequest>,
     mut switch_rounds: mpsc::Receiver<SwitchRoundRequest>,
@@ -80,7 +78,7 @@ pub async fn run(
     let stop = context.stop.clone();
     let (states, mirror) = (context.states.clone(), Arc::clone(&context.mirror));
     let interval = settings.interval;
-    let mut job = OffsetCopy::new(context, upstream, settings);
+    let mut job = OffsetCopy::new(context, settings);
 
     // This loop does not use `jobs::periodic::repeat`, because shutting down the mirror must not
     // cancel a topic's final sync. The task that requested it would mistake the cancellation for

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_coordinator::{Earlier, Upstream};
+use truemirror_coordinator::Earlier;
 use truemirror_domain::gate::Destruction;
 use truemirror_domain::names::abridged;
 use truemirror_domain::side::BySide;
@@ -60,14 +60,13 @@ impl LogStarts {
     pub(super) fn raise(
         &self,
         context: &MirrorContext,
-        upstream: &Upstream,
         at_source: &mut OffsetsByGroup,
     ) -> Option<String> {
         let destination_id = context.destination.cluster_id();
         let earlier = Earlier {
             mirror: &context.mirror,
             here: context.states.model(),
-            there: upstream.model().zip(destination_id.as_ref()),
+            there: context.upstream.model().zip(destination_id.as_ref()),
         };
 
         let mut uncertain = BTreeMap::new();

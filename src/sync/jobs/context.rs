@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use truemirror_coordinator::Handle;
+use truemirror_coordinator::{Handle, Upstream};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::TopicSet;
@@ -37,6 +37,8 @@ pub struct MirrorContext {
     pub topics: watch::Receiver<Arc<TopicSet>>,
     /// Access to the internal topic in which truemirror stores its state.
     pub states: Handle,
+    /// The state topic on the source, if it has one.
+    pub upstream: Upstream,
     /// Every metric.
     pub metrics: Metrics,
     /// The outcomes of jobs.

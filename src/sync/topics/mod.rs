@@ -50,9 +50,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
-use truemirror_config::{NamePatterns, OnUnselected, TopicFilter};
-use truemirror_coordinator::{Deletion, TopicSelector, Upstream};
-use truemirror_domain::failback::recreate::OnDivergence;
+use truemirror_config::{OnUnselected, TopicFilter};
+use truemirror_coordinator::{Deletion, TopicSelector};
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::side::BySide;
 use truemirror_domain::standing::TopicUsage;
@@ -102,21 +101,8 @@ pub struct TopicsOptions {
     pub filter: TopicFilter,
     /// The filters of earlier configurations. Topics that only these include are stopped.
     pub earlier: Vec<TopicFilter>,
-    /// Topic configs that are not copied.
-    pub config_exclude: NamePatterns,
-    /// The replication factor of created topics; -1: the destination's default.
-    pub replication_factor: i16,
-    /// The policy for a destination topic that differs from its source.
-    pub on_divergence: OnDivergence,
-    /// Whether a repair first saves the records that only the destination has, before it deletes a
-    /// topic.
-    pub rescue: bool,
-    /// How long the destination keeps a topic that was deleted on the source; `None` for
-    /// indefinitely.
-    pub keep_deleted: Option<Duration>,
-    /// The limit for a new destination log that must reach the source's log start offset: the
-    /// maximum number of offsets to fill.
-    pub prefix_limit: i64,
+    pub on_unselected: OnUnselected,
+    pub settings: Settings,
     /// The name of the state topic. The source has one too if it is the destination of other
     /// mirrors.
     pub state_topic: Arc<str>,
@@ -161,14 +147,13 @@ pub enum TopicsError {
 pub async fn run(
     context: MirrorContext,
     options: TopicsOptions,
-    upstream: Upstream,
-    on_unselected: OnUnselected,
+
     sets: watch::Sender<Arc<TopicSet>>,
     hold_wanted: mpsc::Receiver<Arc<str>>,
 ) -> Result<(), TopicsError> {
     let stop = context.stop.clone();
     let (source, contact) = (context.source.clone(), Arc::clone(&context.source_contact));
-    let mut reconciler = TopicReconciler::new(context, options, upstream, on_unselected, sets);
+    let mut reconciler = TopicReconciler::new(context, options, sets);
     tokio::select! {
         () = stop.cancelled() => Ok(()),
         error = reconciler.run(hold_wanted) => Err(error),
@@ -217,8 +202,7 @@ impl TopicReconciler {
     fn new(
         mirror: MirrorContext,
         options: TopicsOptions,
-        upstream: Upstream,
-        on_unselected: OnUnselected,
+
         sets: watch::Sender<Arc<TopicSet>>,
     ) -> Self {
         let context = Arc::new(Context {
@@ -228,22 +212,13 @@ impl TopicReconciler {
             state_topic: options.state_topic,
             source: mirror.source.clone(),
             destination: mirror.destination.clone(),
-            settings: Settings {
-                mirror: Arc::clone(&mirror.mirror),
-                on_divergence: options.on_divergence,
-                rescue: options.rescue,
-                keep_deleted: options.keep_deleted,
-                replication_factor: options.replication_factor,
-                prefix_limit: options.prefix_limit,
-                config_exclude: options.config_exclude,
-                request_timeout: mirror.request_timeout,
-            },
+            settings: options.settings,
             request_timeout: mirror.request_timeout,
             wall_clock_ms: mirror.wall_clock_ms,
             last_round: options.last_round,
             fences: options.fences,
             takeover: options.takeover,
-            upstream,
+            upstream: mirror.upstream.clone(),
             pairing: mirror.states.pairing(&mirror.mirror),
         });
 
@@ -259,7 +234,7 @@ impl TopicReconciler {
             compared: options.compared,
             sets,
             topics: TopicTable::default(),
-            selection: Selection::new(selector, options.earlier, on_unselected),
+            selection: Selection::new(selector, options.earlier, options.on_unselected),
             source_states: SourceStates::default(),
             additions: Additions::default(),
             failed_over: FailedOver::default(),

@@ -1,7 +1,9 @@
 //! Tests how the topic reconciler reacts to topic listings and to records in the state topic. They
 //! need no cluster, because steps such as creating a topic are only queued and never run.
 
-use truemirror_coordinator::Handle;
+use truemirror_config::NamePatterns;
+use truemirror_coordinator::{Handle, Upstream};
+use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::{
@@ -39,6 +41,7 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
         source_cluster_id: None,
         topics: shown.clone(),
         states,
+        upstream: Upstream::default(),
         metrics: metrics.clone(),
         jobs: Arc::new(Jobs::new("m".into(), metrics, || 0)),
         refresh_interval: SECOND,
@@ -51,12 +54,17 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
     let options = TopicsOptions {
         filter,
         earlier: Vec::new(),
-        config_exclude: NamePatterns::default(),
-        replication_factor: -1,
-        on_divergence: OnDivergence::Fail,
-        rescue: true,
-        keep_deleted: None,
-        prefix_limit: 0,
+        on_unselected: OnUnselected::default(),
+        settings: Settings {
+            mirror: "m".into(),
+            config_exclude: NamePatterns::default(),
+            replication_factor: -1,
+            on_divergence: OnDivergence::Fail,
+            rescue: true,
+            keep_deleted: None,
+            prefix_limit: 0,
+            request_timeout: SECOND,
+        },
         state_topic: "__mirror_state".into(),
         fingerprint: 1,
         compared: CancellationToken::new(),
@@ -70,16 +78,7 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
             },
         )),
     };
-    (
-        TopicReconciler::new(
-            context,
-            options,
-            Upstream::default(),
-            OnUnselected::default(),
-            sets,
-        ),
-        shown,
-    )
+    (TopicReconciler::new(context, options, sets), shown)
 }
 
 /// Gives the reconciler the metadata of both clusters, with these topics of one partition each.

@@ -74,6 +74,7 @@ fn context(
         source_cluster_id: None,
         topics,
         states,
+        upstream: Upstream::default(),
         metrics: metrics.clone(),
         jobs: Arc::new(Jobs::new("test".into(), metrics, wall_clock_ms)),
         refresh_interval,
@@ -176,12 +177,17 @@ impl Topics {
                 ..TopicFilter::default()
             },
             earlier: Vec::new(),
-            config_exclude: patterns(config_exclude),
-            replication_factor,
-            on_divergence: OnDivergence::Fail,
-            rescue: true,
-            keep_deleted: None,
-            prefix_limit: 0,
+            on_unselected: OnUnselected::default(),
+            settings: truemirror_removal::Settings {
+                mirror: Arc::clone(&context.mirror),
+                config_exclude: patterns(config_exclude),
+                replication_factor,
+                on_divergence: OnDivergence::Fail,
+                rescue: true,
+                keep_deleted: None,
+                prefix_limit: 0,
+                request_timeout: context.request_timeout,
+            },
             state_topic: "__mirror_state".into(),
             last_round: None,
             takeover: None,
@@ -190,14 +196,7 @@ impl Topics {
         };
         coordinating.spawn(coordinators.run(stop.clone()));
         let mut running = JoinSet::new();
-        running.spawn(run(
-            context,
-            options,
-            Upstream::default(),
-            OnUnselected::default(),
-            sender,
-            asked,
-        ));
+        running.spawn(run(context, options, sender, asked));
         Self {
             sets,
             hold_wanted,
@@ -414,7 +413,6 @@ async fn a_process_that_coordinates_no_mirror_notices_a_new_delete_retention_ms_
         context,
         exclude: NamePatterns::default(),
         hold,
-        upstream: Upstream::default(),
     };
     running.spawn(configs.run());
     // Both topics are checked repeatedly, but only the changed one is reported.

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
+use truemirror_coordinator::Unavailable;
 use truemirror_coordinator::copies::OppositeRecords;
-use truemirror_coordinator::{Unavailable, Upstream};
 use truemirror_domain::groups::carried::{has_client_offsets, next_record};
 use truemirror_domain::names::abridged;
 use truemirror_domain::state_topic::group_records::{
@@ -52,8 +52,6 @@ type DestinationGroups = BTreeMap<Arc<str>, DestinationGroup>;
 
 /// Carries the offsets of one mirror. It does nothing unless both directions have a topic prefix.
 pub(super) struct Carrier {
-    /// The source's state topic.
-    upstream: Upstream,
     started_at: Instant,
     /// The state records of the opposite mirrors, as of the last read of the source's groups.
     opposite: OppositeRecords,
@@ -66,9 +64,8 @@ pub(super) struct Carrier {
 }
 
 impl Carrier {
-    pub(super) fn new(upstream: Upstream) -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            upstream,
             started_at: Instant::now(),
             opposite: OppositeRecords::default(),
             is_current: true,
@@ -118,7 +115,7 @@ impl Carrier {
         let first_read = async {
             // The first Metadata response of the source shows whether it has a state topic.
             context.topics.clone().wait_for(|set| set.known).await.ok();
-            if let Some(model) = self.upstream.model() {
+            if let Some(model) = context.upstream.model() {
                 model.until_loaded().await;
             }
         };
@@ -127,14 +124,16 @@ impl Carrier {
             .ok();
 
         let destination = &context.destination;
-        let model = self.upstream.model();
+        let model = context.upstream.model();
         let Some(model) = model.filter(|model| !model.opposite_mirrors(destination).is_empty())
         else {
             self.opposite = OppositeRecords::default();
             return;
         };
 
-        let catching_up = self.upstream.read_to_end(&context.source, CATCH_UP_TIMEOUT);
+        let catching_up = context
+            .upstream
+            .read_to_end(&context.source, CATCH_UP_TIMEOUT);
         self.is_current = catching_up.await;
         self.opposite = model.opposite_records(destination);
     }

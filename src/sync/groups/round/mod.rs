@@ -13,7 +13,7 @@ use futures::future::OptionFuture;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 use truemirror_config::Groups;
-use truemirror_coordinator::{Unavailable, Upstream};
+use truemirror_coordinator::Unavailable;
 use truemirror_domain::state_topic::group_records::{
     GroupKey, OffsetsByPartition, all_recorded_offsets, group_offsets_key,
 };
@@ -50,7 +50,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The job that copies the committed offsets of one mirror.
 pub(super) struct OffsetCopy {
     pub(super) context: MirrorContext,
-    upstream: Upstream,
     settings: Groups,
     pub(super) commit_wait: CommitWait,
     /// The offsets on the destination that truemirror committed itself.
@@ -80,10 +79,9 @@ pub(super) struct OffsetCopy {
 }
 
 impl OffsetCopy {
-    pub(super) fn new(context: MirrorContext, upstream: Upstream, settings: Groups) -> Self {
+    pub(super) fn new(context: MirrorContext, settings: Groups) -> Self {
         Self {
             context,
-            upstream: upstream.clone(),
             commit_wait: CommitWait::new(&settings),
             settings,
             ours: OurOffsets::new(),
@@ -91,7 +89,7 @@ impl OffsetCopy {
             seen: SeenOffsets::default(),
             idle: IdleGroups::default(),
             kept_offsets: KeptOffsets::default(),
-            carrier: Carrier::new(upstream),
+            carrier: Carrier::new(),
             inherited: BTreeMap::new(),
             swept_at: Instant::now(),
             shares: BTreeSet::new(),
@@ -260,7 +258,7 @@ impl OffsetCopy {
 
         if let Some(log_starts) = log_starts {
             log_starts.compare(&copies, stats);
-            stats.warning = log_starts.raise(&context, &self.upstream, &mut at_source);
+            stats.warning = log_starts.raise(&context, &mut at_source);
         }
         if took_over {
             self.idle = IdleGroups::default();
