@@ -12,7 +12,7 @@ use futures::future::select_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use truemirror_domain::assign::offers::{Duty, Offer, OfferedTopic};
+use truemirror_domain::assign::offers::{Duty, Offer, OfferedTopic, Paths};
 use truemirror_domain::assign::{STATE_TOPIC, Work};
 use truemirror_domain::topics::desired::{TopicGate, TopicSet};
 use truemirror_domain::types::{BrokerId, TopicPartition};
@@ -169,7 +169,7 @@ impl Sharing {
         Offer {
             state_topic: Arc::clone(&self.topic.name),
             state_partitions: self.topic.partitions,
-            paths: None,
+            paths: Paths::default(),
             mirrors: mirrors
                 .iter()
                 .map(|mirror| (Arc::clone(&mirror.name), topics(mirror)))

@@ -1,6 +1,6 @@
 //! Lets each truemirror process tell the other members of its Kafka group the URL of its status
 //! page. The URL is appended to the user data of the member's subscription, after the reports of
-//! [`paths`](crate::paths), where older versions ignore it.
+//! [`paths`](crate::paths).
 
 use std::sync::Arc;
 

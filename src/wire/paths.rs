@@ -1,7 +1,7 @@
 //! Encodes and decodes the connectivity reports that truemirror processes exchange in their Kafka
 //! group. Each process reports its broken paths, and the duties that it has withdrawn from (see
 //! `domain::assign::paths`). That work can then go to a better-connected process. The reports
-//! follow the user data of a subscription or assignment, where older versions ignore them.
+//! follow the user data of a subscription or assignment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ const WITHDRAWN_FROM_MIRROR: i8 = 5;
 
 const NO_BROKER: BrokerId = BrokerId(-1);
 
-/// Encodes `data` in the format that older versions read, followed by the reports.
+/// Encodes `data`, followed by the reports.
 pub fn encode<M: Message>(data: &M, reports: &Reports) -> Result<Bytes, EncodeError> {
     let members = reports.iter().map(|(member, paths)| MemberPaths {
         member: Arc::clone(member),
@@ -61,7 +61,7 @@ pub fn encode<M: Message>(data: &M, reports: &Reports) -> Result<Bytes, EncodeEr
     Ok(parts.concat().into())
 }
 
-/// Reads the reports that follow an `M`; empty if an older version wrote it.
+/// Reads the reports that follow an `M`; empty if there are none.
 pub fn decode<M: Message>(bytes: Option<Bytes>) -> Reports {
     let members = take_members::<M>(&mut Reader::new(bytes.unwrap_or_default()));
 
@@ -77,7 +77,7 @@ pub fn decode<M: Message>(bytes: Option<Bytes>) -> Reports {
 
 pub(crate) fn take_members<M: Message>(r: &mut Reader) -> Result<Vec<MemberPaths>, DecodeError> {
     let _version = r.i16()?;
-    let _released_data = M::decode(LAYOUT, r)?;
+    let _data = M::decode(LAYOUT, r)?;
     Vec::decode(LAYOUT, r)
 }
 

@@ -21,9 +21,8 @@ pub struct Offer {
     pub state_partitions: i32,
     /// The topics of each mirror; `None` if they are unknown or not sent.
     pub mirrors: BTreeMap<Arc<str>, Option<Vec<OfferedTopic>>>,
-    /// The member's connectivity report. `None` if the member, or the group leader that forwarded
-    /// the offer, runs an older version.
-    pub paths: Option<Paths>,
+    /// The member's connectivity report.
+    pub paths: Paths,
 }
 
 /// A topic of a mirror.
@@ -37,7 +36,7 @@ pub struct OfferedTopic {
     pub is_active: bool,
 }
 
-/// Offers by member id. Members of earlier versions have none.
+/// Offers by member id.
 pub type Offers = BTreeMap<Arc<str>, Offer>;
 
 type Ids = BTreeSet<Arc<str>>;
@@ -53,7 +52,7 @@ impl Offer {
             state_topic: state_topic.into(),
             state_partitions,
             mirrors: mirrors.map(|name| (name.into(), None)).collect(),
-            paths: None,
+            paths: Paths::default(),
         }
     }
 
@@ -340,16 +339,13 @@ pub struct Paths {
 impl Offer {
     pub fn takes(&self, duty: &Duty) -> bool {
         match duty {
-            Duty::States => self
-                .paths
-                .as_ref()
-                .is_none_or(|paths| !paths.withdrawn.contains(duty)),
+            Duty::States => !self.paths.withdrawn.contains(duty),
             Duty::Mirror(name) => self.mirrors.contains_key(name),
         }
     }
 
     pub fn broken(&self) -> impl Iterator<Item = &Target> {
-        self.paths.iter().flat_map(|paths| &paths.broken)
+        self.paths.broken.iter()
     }
 
     /// This offer with a connectivity report, and without the mirrors that the member withdraws
@@ -357,10 +353,7 @@ impl Offer {
     pub fn with(mut self, paths: Paths) -> Self {
         self.mirrors
             .retain(|name, _| !paths.withdrawn.contains(&Duty::Mirror(Arc::clone(name))));
-        Self {
-            paths: Some(paths),
-            ..self
-        }
+        Self { paths, ..self }
     }
 }
 
@@ -378,7 +371,7 @@ mod tests {
             is_active: true,
         };
         Offer {
-            paths: None,
+            paths: Paths::default(),
             state_topic: state_topic.into(),
             state_partitions,
             mirrors: [(mirror.into(), Some(vec![topic]))].into(),

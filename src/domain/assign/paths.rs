@@ -225,8 +225,7 @@ impl PathWatch {
         }
     }
 
-    /// Withdraws from duties and returns to them, based on the reports of all members. Members of
-    /// older versions report nothing, so they do not count as better.
+    /// Withdraws from duties and returns to them, based on the reports of all members.
     pub fn decide(
         &mut self,
         id: &Arc<str>,
@@ -239,10 +238,7 @@ impl PathWatch {
 
         for duty in duties {
             let others = group.iter().filter(|(other, theirs)| {
-                *other != id
-                    && theirs.paths.is_some()
-                    && theirs.state_topic == offer.state_topic
-                    && theirs.takes(duty)
+                *other != id && theirs.state_topic == offer.state_topic && theirs.takes(duty)
             });
             let own = Handicap::of(group, id, offer, duty);
             let best_other = others

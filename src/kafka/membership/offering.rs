@@ -51,7 +51,7 @@ pub(super) fn offer_of(data: &MemberData, reports: &Reports) -> Option<Offer> {
 
     Some(Offer {
         state_topic: data.state_topic.clone()?,
-        paths: reports.get(&data.sidecar_id).cloned(),
+        paths: reports.get(&data.sidecar_id).cloned().unwrap_or_default(),
         state_partitions: i32::from(data.state_partitions),
         mirrors: mirrors.collect(),
     })
@@ -104,9 +104,8 @@ impl GroupMember {
             return;
         }
 
-        let own_offer = group.get(&self.options.identity.sidecar_id);
-        if let Some(paths) = own_offer.and_then(|offer| offer.paths.clone()) {
-            self.mailbox.paths.send_replace(paths);
+        if let Some(offer) = group.get(&self.options.identity.sidecar_id) {
+            self.mailbox.paths.send_replace(offer.paths.clone());
         }
     }
 
@@ -118,9 +117,7 @@ impl GroupMember {
         self.offering.sent = self.offer_to_send();
         if let Some(offer) = &self.offering.sent {
             write_offer(offer, &mut data);
-            if let Some(paths) = &offer.paths {
-                reports.insert(Arc::clone(&data.sidecar_id), paths.clone());
-            }
+            reports.insert(Arc::clone(&data.sidecar_id), offer.paths.clone());
         }
 
         let user_data = paths::encode(&data, &reports)?;

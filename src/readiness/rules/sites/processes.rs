@@ -88,10 +88,7 @@ pub fn cut_off_process(listener: &Address, destination: &str) -> Finding {
 /// The processes that are configured with the mirror; `None` if they are unknown.
 pub(crate) fn processes(facts: &MirrorFacts<'_>) -> Option<Vec<Process>> {
     let duty = Duty::Mirror(Arc::clone(facts.mirror));
-    let has_mirror = |offer: &Offer| {
-        let paths = offer.paths.as_ref();
-        offer.takes(&duty) || paths.is_some_and(|paths| paths.withdrawn.contains(&duty))
-    };
+    let has_mirror = |offer: &Offer| offer.takes(&duty) || offer.paths.withdrawn.contains(&duty);
 
     let members = facts.destination.members.value()?;
     let processes = members
@@ -309,7 +306,7 @@ mod tests {
             ..Paths::default()
         };
         let impaired = Offer {
-            paths: Some(paths),
+            paths,
             ..offer(mirrors)
         };
         Offers::from([("a".into(), impaired), ("b".into(), offer(&["m"]))])

@@ -231,10 +231,10 @@ fn conditions_that_would_prevent_a_switch_make_the_mirror_not_ready() {
             "a process without a path",
             |scene| {
                 let mut offer = Offer::new("states", 1, ["m"].into_iter());
-                offer.paths = Some(Paths {
+                offer.paths = Paths {
                     broken: [Target::Source("m".into())].into_iter().collect(),
                     ..Paths::default()
-                });
+                };
                 scene.clusters.destination.members = Seen::Is(vec![DescribedMember {
                     offer: Some(offer),
                     ..process("a", "0.7.0")
