@@ -490,8 +490,11 @@ fn exactly_the_existing_metrics_are_documented() {
     let explained = rows.iter().filter_map(|(_, cells)| cells.first());
     let explained: BTreeSet<_> = explained.map(|cell| cell.trim_matches('`')).collect();
     assert_eq!(known.difference(&explained).next(), None);
+
+    let log_target = Regex::new("truemirror_[a-z]+::").unwrap();
     for (name, page) in &pages {
-        let unknown = metric_names(page).difference(&known).next().copied();
+        let page = log_target.replace_all(page, "");
+        let unknown = metric_names(&page).difference(&known).next().copied();
         assert_eq!(unknown, None, "{name}");
     }
 }

@@ -4,7 +4,6 @@
 mod audit;
 mod bursts;
 pub(crate) mod journal;
-mod targets;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal};
@@ -17,7 +16,6 @@ use tracing_subscriber::{EnvFilter, Layer};
 use truemirror_config::{Log, LogFormat};
 
 use self::audit::WithAuditLines;
-use self::targets::{WithTargets, directives_for_modules};
 
 /// Starts the log of a command. `RUST_LOG` takes precedence over `log.level`. Fails if the
 /// directives are invalid.
@@ -37,7 +35,8 @@ fn start(log: &Log, keeps_audit_lines: bool) -> Result<(), String> {
     } else {
         &rust_log
     };
-    let filter = EnvFilter::try_new(directives_for_modules(directives))
+    // A target is a module path such as `truemirror_kafka`. The manual writes `truemirror::kafka`.
+    let filter = EnvFilter::try_new(directives.replace("truemirror::", "truemirror_"))
         .map_err(|error| format!("RUST_LOG: found {rust_log:?}: {error}"))?;
 
     // Bursts of repeated messages are summarized only at the info level; debug shows every line.
@@ -50,17 +49,9 @@ fn start(log: &Log, keeps_audit_lines: bool) -> Result<(), String> {
     let lines = tracing_subscriber::fmt::layer()
         .log_internal_errors(true)
         .with_writer(journal::LogStream::new());
-    let has_colours = io::stderr().is_terminal();
     let lines = match log.format {
-        LogFormat::Text => lines
-            .with_ansi(has_colours)
-            .map_event_format(|format| WithTargets::text(format.with_ansi(has_colours)))
-            .boxed(),
-        LogFormat::Json => lines
-            .json()
-            .flatten_event(true)
-            .map_event_format(WithTargets::json)
-            .boxed(),
+        LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };
 
     let filter = if keeps_audit_lines {

@@ -64,7 +64,7 @@ async fn a_command_is_logged_once_under_the_name_the_user_typed_however_often_it
         ("pause", "pause"),
     ] {
         run(&mut daemon, line).await;
-        let target = "truemirror::server::command_log";
+        let target = "truemirror_server::command_log";
         let head = format!(
             "{target}: operator call answered command=\"{name}\" site=\"us\" \
              user=\"anybody\" peer=127.0.0.1:"

@@ -212,13 +212,15 @@ fn help_version_and_usage_errors_are_informative() {
 }
 
 #[test]
-fn a_log_filter_accepts_the_target_that_the_log_shows() {
-    for (format, target) in [
-        ("text", " truemirror::kafka::cluster::contact: "),
-        ("json", r#""target":"truemirror::kafka::cluster::contact""#),
+fn a_log_filter_accepts_the_target_that_the_log_shows_and_the_spelling_of_the_manual() {
+    let text = " truemirror_kafka::cluster::contact: ";
+    let json = r#""target":"truemirror_kafka::cluster::contact""#;
+    for (format, filter, target) in [
+        ("text", "truemirror_kafka::cluster::contact", text),
+        ("json", "truemirror_kafka::cluster::contact", json),
+        ("text", "truemirror::kafka::cluster::contact", text),
     ] {
-        let log =
-            format!("format = '{format}'\nlevel = 'off,truemirror::kafka::cluster::contact=debug'");
+        let log = format!("format = '{format}'\nlevel = 'off,{filter}=debug'");
         let first = Daemon::start("bind = '127.0.0.1:0'", &log).line("");
         assert!(first.contains(target), "{first}");
     }
