@@ -72,7 +72,7 @@ mod write_fence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::fmt;
+
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -187,15 +187,6 @@ pub struct CoordinatorParts {
     pub metrics: Metrics,
 }
 
-impl fmt::Debug for CoordinatorParts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CoordinatorParts")
-            .field("topic", &self.topic)
-            .field("sidecar", &self.sidecar)
-            .finish_non_exhaustive()
-    }
-}
-
 /// Why the coordination ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CoordinationEnd {
@@ -208,7 +199,6 @@ enum CoordinationEnd {
 }
 
 /// The coordinators of this process, before their start.
-#[derive(Debug)]
 pub struct Coordinators {
     parts: CoordinatorParts,
     shards: watch::Sender<Arc<BTreeMap<i32, ShardHandle>>>,

@@ -12,7 +12,6 @@ use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::negotiation::WantedTopic;
 use truemirror_kafka::admin::{AdminError, describe_configs};
 use truemirror_kafka::cluster::{Cluster, ClusterError, TopicMetadata, Topics};
-use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::RequestError;
 use truemirror_wire::error_code::ErrorCode;
 
@@ -110,9 +109,6 @@ pub enum StateTopicError {
     /// The cluster is not responding.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// No broker can be reached.
-    #[error("cannot reach the destination cluster")]
-    Connect(#[from] ConnectError),
     /// A broker did not respond.
     #[error("a destination broker did not respond")]
     Request(#[from] RequestError),

@@ -55,12 +55,6 @@ impl fmt::Display for ProducerId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ProducerEpoch(pub i16);
 
-impl fmt::Display for ProducerEpoch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
-    }
-}
-
 /// The sequence number of a record under a producer id. Wraps from 2^31-1 to 0
 /// (`DefaultRecordBatch.incrementSequence`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -79,12 +73,6 @@ impl Sequence {
         // The remainder of a division by 2^31 fits an i32; a negative base sequence is never
         // advanced.
         Self(i32::try_from(sum).unwrap_or(0))
-    }
-}
-
-impl fmt::Display for Sequence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)
     }
 }
 

@@ -1,7 +1,6 @@
 //! The callbacks through which the HTTP endpoint gets its data. The daemon provides them, so this
 //! crate needs no knowledge of mirrors or clusters.
 
-use std::fmt;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -61,12 +60,4 @@ pub struct Sources {
     pub applications: ReportSource,
     /// For `/api/v1/active`.
     pub active: ActiveSource,
-}
-
-impl fmt::Debug for Sources {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sources")
-            .field("metrics", &self.metrics)
-            .finish_non_exhaustive()
-    }
 }

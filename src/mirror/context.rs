@@ -78,17 +78,8 @@ pub struct MirrorParts {
     pub stop: CancellationToken,
 }
 
-impl std::fmt::Debug for MirrorParts {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("MirrorParts")
-            .field("name", &self.config.name)
-            .finish_non_exhaustive()
-    }
-}
-
 /// The parts of a mirror, and the current facts. Components receive a shared reference, so only the
 /// mirror's event loop changes it.
-#[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) name: Arc<str>,
     pub(crate) parts: MirrorParts,

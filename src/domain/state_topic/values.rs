@@ -8,7 +8,6 @@
 //! The state topic is compacted, so keys include the topic and the partition. With KIP-1279's own
 //! key, the name of the mirror, compaction would keep only one partition per mirror.
 
-use std::fmt;
 use std::sync::Arc;
 
 use crate::access::acls::AclRule;
@@ -88,12 +87,6 @@ impl MirrorPartition {
             mirror: Arc::clone(mirror),
             partition: TopicPartition::of(topic, partition),
         }
-    }
-}
-
-impl fmt::Display for MirrorPartition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.mirror, self.partition)
     }
 }
 
