@@ -115,7 +115,9 @@ async fn note_differences(
     if due == noted {
         return false;
     }
-    let writing = context.states.note_differences(&context.mirror, due);
+    let writing = context.states.decide(&context.mirror, |draft, mirror| {
+        draft.note_differences(mirror, due);
+    });
     matches!(timeout(LONGEST_TIMEOUT, writing).await, Ok(Ok(())))
 }
 

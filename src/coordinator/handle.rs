@@ -202,8 +202,12 @@ impl Handle {
     }
 
     /// Runs `act` in the actor whose state partition has the mirror's own state record. Returns
-    /// when the resulting changes are in the log.
-    pub(super) async fn decide<T: Send + 'static>(
+    /// when the resulting changes are in the log. Fails unless this process coordinates the mirror.
+    ///
+    /// The actor runs `act` only while recent heartbeats show that the partition is still assigned
+    /// to this process, and it responds after its appends. So any response, even to a read, proves
+    /// that this process coordinated the mirror at that moment, and authorizes the caller to act.
+    pub async fn decide<T: Send + 'static>(
         &self,
         mirror: &Arc<str>,
         act: impl FnOnce(&mut Draft<'_>, &Arc<str>) -> T + Send + 'static,
@@ -282,23 +286,11 @@ impl Handle {
     /// Changes the desired state (mirroring, paused or stopped) of topics, each independently. The
     /// result says for each topic whether its desired state has changed. See
     /// [`Draft::change_topic`].
+    ///
+    /// A caller may have selected `topics` from the read model, which lags behind the log.
+    /// `is_missed` says whether the caller would have selected a topic that is not in `topics`. If
+    /// the log has such a topic in the stopped state, this changes nothing and fails with `Loading`.
     pub async fn change_topics(
-        &self,
-        mirror: Arc<str>,
-        topics: Vec<Arc<str>>,
-        change: TopicChange,
-        seen_offset: Option<i64>,
-        dry_run: bool,
-    ) -> Result<Vec<Result<bool, Refusal>>, Unavailable> {
-        self.change_all_topics(mirror, topics, |_| false, change, seen_offset, dry_run)
-            .await
-    }
-
-    /// Like [`Handle::change_topics`], for `topics` that the caller has selected from the read
-    /// model. The model lags behind the log, so the selection may be incomplete. `is_missed` says
-    /// whether the caller would have selected a topic that is not in `topics`. If the log has such
-    /// a topic in the stopped state, this changes nothing and fails with `Loading`.
-    pub async fn change_all_topics(
         &self,
         mirror: Arc<str>,
         topics: Vec<Arc<str>>,

@@ -61,11 +61,12 @@ impl Periodic for ResultJob {
         let results = Box::pin(self.results(&stops)).await;
         let MirrorContext { mirror, states, .. } = &self.context;
         let loss: Loss = results.values().map(FailoverResult::loss).sum();
-        if states
-            .record_failover_results(mirror, results)
-            .await
-            .is_err()
-        {
+        let recording = states.decide(mirror, move |draft, mirror| {
+            for (topic, result) in results {
+                draft.record_failover_result(mirror, &topic, result);
+            }
+        });
+        if recording.await.is_err() {
             return Pause::For(RETRY_PAUSE);
         }
 

@@ -39,7 +39,7 @@ impl MirrorService {
     }
 
     /// Changes the desired state of these topics of the request's mirror. See
-    /// `Handle::change_all_topics` for `is_missed`.
+    /// `Handle::change_topics` for `is_missed`.
     pub(super) async fn change<R: ForMirror>(
         &self,
         request: &R,
@@ -54,7 +54,7 @@ impl MirrorService {
         let dry_run = request.dry_run();
         let responses = self
             .states
-            .change_all_topics(mirror, topics.clone(), is_missed, change, seen, dry_run)
+            .change_topics(mirror, topics.clone(), is_missed, change, seen, dry_run)
             .await?;
 
         let mut results = Vec::new();

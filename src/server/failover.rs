@@ -339,11 +339,12 @@ impl MirrorService {
             still_stopped: stopped.into_iter().map(|key| key.partition.topic).collect(),
         };
 
-        let mirror = Arc::clone(&request.mirror_name);
-        let responses = self
+        let stopping = self
             .states
-            .fail_over_topics(mirror, topics, options, command, facts)
-            .await?;
+            .decide(&request.mirror_name, move |draft, mirror| {
+                draft.fail_over_topics(mirror, &topics, options, command.as_ref(), &facts)
+            });
+        let responses = stopping.await?;
 
         let outcomes = responses
             .into_iter()

@@ -68,7 +68,9 @@ impl MirrorService {
         // Starting may erase the last state records which show that applications have used the
         // destination. So first store that fact separately.
         if pairing.is_none() && !request.dry_run && model.has_moved_topics(&mirror) {
-            self.states.note_taken_back(&mirror).await?;
+            self.states
+                .decide(&mirror, |draft, mirror| draft.note_taken_back(mirror))
+                .await?;
         }
 
         let mut results = Vec::new();

@@ -100,9 +100,11 @@ impl MirrorService {
             .names
             .retain(|name| unrecorded.binary_search(name).is_err());
 
-        let selected = self
-            .states
-            .begin_switch(&mirror, options.clone(), is_selected, dry_run)
+        let requested = options.clone();
+        let beginning = self.states.decide(&mirror, move |draft, mirror| {
+            draft.begin_switch(mirror, requested, is_selected, dry_run)
+        });
+        let selected = beginning
             .await?
             .map_err(|refusal| Refusal::Elsewhere(refusal.to_string().into()))?;
         let mut result = SwitchResult {

@@ -67,7 +67,12 @@ impl Periodic for Finishing<'_> {
         }
 
         // After an error, the next run of the job repeats this step.
-        states.wind_down(mirror, due).await.ok();
+        let winding_down = states.decide(mirror, move |draft, mirror| {
+            for topic in due {
+                draft.wind_down(mirror, &topic);
+            }
+        });
+        winding_down.await.ok();
         Pause::For(STEP_PAUSE)
     }
 }
@@ -93,9 +98,12 @@ async fn follow_resumptions(
     let resumed_there = theirs(NoteKind::Resumed);
     if !resumed_there.is_empty() {
         let finished_here = &resumed_there & &own(NoteKind::Finished);
-        states
-            .follow_resumptions(mirror, Vec::from_iter(finished_here))
-            .await?;
+        let following = states.decide(mirror, move |draft, mirror| {
+            for topic in finished_here {
+                draft.follow_resumption(mirror, &topic);
+            }
+        });
+        following.await?;
     }
 
     let resumed_here = own(NoteKind::Resumed);
@@ -114,9 +122,12 @@ async fn follow_resumptions(
             .is_some_and(|record| may_take_over(&record))
     });
     if !fenced.is_empty() {
-        states
-            .take_left_fences(mirror, Vec::from_iter(fenced))
-            .await?;
+        let taking = states.decide(mirror, move |draft, mirror| {
+            for topic in fenced {
+                draft.take_left_fence(mirror, &topic);
+            }
+        });
+        taking.await?;
     }
     Ok(())
 }

@@ -62,7 +62,9 @@ async fn note_beginning(
         Some(beginning) => beginning,
         None => read_beginning(context, selector).await?,
     };
-    let written = context.states.note_beginning(mirror, start, beginning);
+    let written = context.states.decide(mirror, move |draft, mirror| {
+        draft.note_beginning(mirror, start, beginning);
+    });
     written.await.ok()
 }
 

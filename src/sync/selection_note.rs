@@ -41,8 +41,11 @@ impl Periodic for SelectionJob {
         let is_recorded = matches!(recorded, Some(Note::Selection(old)) if old == self.selection);
 
         if !is_recorded && states.coordinates(mirror) {
-            let written = states.note_selection(mirror, self.selection.clone()).await;
-            if written.is_err() {
+            let selection = self.selection.clone();
+            let noting = states.decide(mirror, |draft, mirror| {
+                draft.note_selection(mirror, selection)
+            });
+            if noting.await.is_err() {
                 return Pause::For(SPACING);
             }
         }

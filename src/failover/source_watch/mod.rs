@@ -383,7 +383,11 @@ impl WatchJob {
             return;
         }
 
-        let written = states.record_watches(mirror, changed).await;
+        let recording = states.decide(mirror, move |draft, mirror| {
+            let record = |(topic, epoch, watch)| draft.record_watch(mirror, &topic, epoch, watch);
+            Vec::from_iter(changed.into_iter().map(record))
+        });
+        let written = recording.await;
         let mut begun = 0_usize;
         for ((name, topic), is_written) in topics.iter().zip(written.unwrap_or_default()) {
             if is_written {

@@ -160,11 +160,13 @@ impl<'s> SwitchRun<'s> {
         self.switch.reason = reason;
 
         let context = self.switcher.context();
-        let is_written = context
+        let switch = self.switch.clone();
+        let advancing = context
             .states
-            .advance_switch(&context.mirror, recorded_step, self.switch.clone())
-            .await?;
-        if !is_written {
+            .decide(&context.mirror, move |draft, mirror| {
+                draft.advance_switch(mirror, recorded_step, switch)
+            });
+        if !advancing.await? {
             return Err(Interrupted::Outdated);
         }
         Ok(())

@@ -85,7 +85,9 @@ impl World {
                 is_answered: true,
             });
         let mirror = key().mirror;
-        let remembered = operator.remember_mirror(Arc::clone(&mirror), "source".into(), false, 1);
+        let remembered = operator.decide(&mirror, |draft, mirror| {
+            draft.remember_mirror(mirror, &"source".into(), false, 1);
+        });
         remembered.await.unwrap();
 
         // Sometimes the partition counts as added later, to a topic that consumers already read on
@@ -99,7 +101,10 @@ impl World {
             ..TopicValue::default()
         };
         let name = key().partition.topic;
-        operator.remember_topic(mirror, name, topic).await.unwrap();
+        let remembered = operator.decide(&mirror, move |draft, mirror| {
+            draft.remember_topic(mirror, &name, topic);
+        });
+        remembered.await.unwrap();
 
         let mut world = Self {
             rng,
@@ -413,9 +418,9 @@ impl World {
         self.note(format!("the operator says {change:?}"));
         let mirror = key().mirror;
         let topic = key().partition.topic;
-        let respond = self
-            .operator
-            .change_topics(mirror, vec![topic], change, None, false);
+        let respond =
+            self.operator
+                .change_topics(mirror, vec![topic], |_| false, change, None, false);
         for refusal in respond.await.unwrap() {
             refusal.unwrap();
         }

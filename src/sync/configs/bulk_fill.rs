@@ -204,8 +204,12 @@ impl FillConfigs {
         }
 
         if !finished.is_empty() {
-            let forgotten = states.forget_fill_configs(&mirror, finished).await;
-            forgotten.map_err(message)?;
+            let forgetting = states.decide(&mirror, move |draft, mirror| {
+                for topic in finished {
+                    draft.forget_fill_configs(mirror, &topic);
+                }
+            });
+            forgetting.await.map_err(message)?;
         }
         Ok(())
     }

@@ -439,18 +439,20 @@ impl ConfigCopy {
         }
 
         if !due.retentions.is_empty() {
-            let renewing = self
-                .context
-                .states
-                .renew_source_retention(mirror, due.retentions);
+            let renewing = self.context.states.decide(mirror, |draft, mirror| {
+                for (topic, retention) in due.retentions {
+                    draft.renew_source_retention(mirror, &topic, retention);
+                }
+            });
             renewing.await.map_err(|error| error.to_string())?;
         }
         if !due.renewed.is_empty() {
-            self.context
-                .states
-                .renew_restored(Arc::clone(mirror), due.renewed)
-                .await
-                .map_err(|error| error.to_string())?;
+            let renewing = self.context.states.decide(mirror, |draft, mirror| {
+                for (topic, restored) in due.renewed {
+                    draft.renew_restored(mirror, &topic, restored);
+                }
+            });
+            renewing.await.map_err(|error| error.to_string())?;
         }
 
         if due.changes.is_empty() {

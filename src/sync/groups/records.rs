@@ -55,11 +55,11 @@ impl RoundRecords {
         // mirroring, so that groups may need rewinding. The write is rejected if those state
         // records have changed since this round read them.
         let inherited = inherited_topics(&self.all);
-        let is_written = self
-            .states
-            .write_groups(&self.mirror, inherited, changes.clone())
-            .await?;
-        if !is_written {
+        let due = changes.clone();
+        let writing = self.states.decide(&self.mirror, move |draft, mirror| {
+            draft.write_groups(mirror, &inherited, due)
+        });
+        if !writing.await? {
             return Err(Unavailable::Loading);
         }
 

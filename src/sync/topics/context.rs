@@ -246,13 +246,11 @@ impl Context {
         topic: &Arc<str>,
         value: TopicValue,
     ) -> Result<(), StepError> {
-        let mirror = Arc::clone(&self.mirror);
         let topic = Arc::clone(topic);
-        let is_written = self
-            .states
-            .remember_within_turn(mirror, topic, value)
-            .await?;
-        ensure_written(is_written)
+        let writing = self.states.decide(&self.mirror, move |draft, mirror| {
+            draft.remember_within_turn(mirror, &topic, value)
+        });
+        ensure_written(writing.await?)
     }
 
     pub(super) async fn write_records(
@@ -270,12 +268,14 @@ impl Context {
         value: TopicValue,
         source_retention: Retention,
     ) -> Result<(), StepError> {
-        let writing = self.states.remember_with_retention(
-            &self.mirror,
-            Arc::clone(topic),
-            value,
-            source_retention,
-        );
+        let topic = Arc::clone(topic);
+        let writing = self.states.decide(&self.mirror, move |draft, mirror| {
+            let is_written = draft.remember_within_turn(mirror, &topic, value);
+            if is_written {
+                draft.set_note(mirror, &topic, Note::SourceRetention(source_retention));
+            }
+            is_written
+        });
         ensure_written(writing.await?)
     }
 

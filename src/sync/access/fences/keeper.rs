@@ -258,7 +258,10 @@ impl<'k> Keeper<'k> {
         }
         states.delist_denials(mirror, self.kind, delist).await?;
 
-        let listed = states.list_denials(mirror, self.kind, create, standbys);
+        let kind = self.kind;
+        let listed = states.decide(mirror, move |draft, mirror| {
+            draft.list_denials(mirror, kind, create, &standbys)
+        });
         let listed = Vec::from_iter(listed.await?);
         if listed.is_empty() {
             return Ok(());

@@ -124,8 +124,14 @@ impl Selection {
             let topics = excluded.clone();
             let seen_offset = None;
             let dry_run = false;
-            let stopped =
-                states.change_topics(name, topics, TopicChange::Stop, seen_offset, dry_run);
+            let stopped = states.change_topics(
+                name,
+                topics,
+                |_| false,
+                TopicChange::Stop,
+                seen_offset,
+                dry_run,
+            );
             let Ok(stopped) = stopped.await else {
                 return Event::Written { succeeded: false };
             };

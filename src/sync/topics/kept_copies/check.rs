@@ -159,15 +159,13 @@ impl<'c> CheckedCopy<'c> {
     /// recreated there, or if this process no longer coordinates the mirror.
     pub(super) async fn store(&mut self) -> Result<(), StepError> {
         let Context { states, mirror, .. } = self.context;
-        if !states
-            .note_kept_copy(
-                mirror,
-                Arc::clone(&self.topic),
-                self.note,
-                self.kept.clone(),
-            )
-            .await?
-        {
+        let topic = Arc::clone(&self.topic);
+        let note = self.note;
+        let kept = self.kept.clone();
+        let noting = states.decide(mirror, move |draft, mirror| {
+            draft.note_kept_copy(mirror, &topic, &note, kept)
+        });
+        if !noting.await? {
             return Err(StepError::Unreached(
                 "the topic is mirrored or active again".into(),
             ));

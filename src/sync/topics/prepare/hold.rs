@@ -255,10 +255,13 @@ async fn hold(
     }
     if let Some(pairing) = &context.pairing {
         pairing.set_held(Arc::clone(topic));
-        context
+        let topic = Arc::clone(topic);
+        let noting = context
             .states
-            .note_held(&context.mirror, Arc::clone(topic))
-            .await?;
+            .decide(&context.mirror, move |draft, mirror| {
+                draft.note_held(mirror, &topic)
+            });
+        noting.await?;
     }
     Box::pin(take_over(context, topic)).await?;
     Ok(Hold {

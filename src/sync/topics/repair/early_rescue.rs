@@ -238,10 +238,11 @@ impl<'p> RescuePass<'p> {
     async fn record_progress(&self) -> Result<(), StepError> {
         let Context { states, mirror, .. } = self.context;
         let rescue_topic = Arc::clone(&self.rescue_topic);
-        if !states
-            .note_early_rescue(mirror, rescue_topic, self.progress.clone())
-            .await?
-        {
+        let progress = self.progress.clone();
+        let noting = states.decide(mirror, move |draft, mirror| {
+            draft.note_early_rescue(mirror, &rescue_topic, progress)
+        });
+        if !noting.await? {
             return Err(StepError::Unreached("the repair no longer waits".into()));
         }
         Ok(())

@@ -480,8 +480,12 @@ async fn keep_group_offsets(
         return Ok(());
     }
 
-    let states = &context.states;
-    let written = states.keep_group_offsets(&context.mirror, Arc::clone(topic), cuts, positions);
+    let topic = Arc::clone(topic);
+    let written = context
+        .states
+        .decide(&context.mirror, move |draft, mirror| {
+            draft.keep_group_offsets(mirror, &topic, &cuts, &positions);
+        });
     Ok(written.await?)
 }
 
@@ -517,10 +521,10 @@ async fn write_mark(
 
     // The write is rejected if an operator changed the topic first. The reconciler sees that when
     // it next reads the state topic.
-    let _is_written = context
-        .states
-        .mark_topic(mirror, name, ids, is_marked)
-        .await?;
+    let marking = context.states.decide(&mirror, move |draft, mirror| {
+        draft.mark_topic(mirror, &name, ids.source, ids.destination, is_marked)
+    });
+    let _is_written = marking.await?;
     Ok(())
 }
 

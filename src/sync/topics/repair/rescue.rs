@@ -208,9 +208,12 @@ async fn record_name(
     topic: &Arc<str>,
     rescue_topic: Option<Arc<str>>,
 ) -> Result<(), StepError> {
-    let mirror = Arc::clone(&context.mirror);
-    let name = Arc::clone(topic);
-    let named = context.states.name_rescue_topic(mirror, name, rescue_topic);
+    let topic = Arc::clone(topic);
+    let named = context
+        .states
+        .decide(&context.mirror, move |draft, mirror| {
+            draft.name_rescue_topic(mirror, &topic, rescue_topic);
+        });
     Ok(named.await?)
 }
 

@@ -209,10 +209,13 @@ pub(crate) async fn truncate(context: &Context, subject: &Subject<'_>) -> Result
                 mirror = %context.mirror, %topic,
                 "destination topic has no records that the source does not have"
             );
-            let mirror = Arc::clone(&context.mirror);
-            let name = Arc::clone(topic);
-            let closed = context.states.close_rescue(mirror, name).await;
-            return Ok(closed.map_err(StepError::from)?);
+            let topic = Arc::clone(topic);
+            let closing = context
+                .states
+                .decide(&context.mirror, move |draft, mirror| {
+                    draft.close_rescue(mirror, &topic)
+                });
+            return Ok(closing.await.map_err(StepError::from)?);
         }
 
         // A marker that arrived after the truncation would take the offset of a mirrored record.

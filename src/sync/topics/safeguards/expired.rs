@@ -118,10 +118,13 @@ pub(crate) async fn note_lost(
             context.destination.name()
         );
     }
-    Ok(context
+    let topic = Arc::clone(topic);
+    let noting = context
         .states
-        .note_expired(&context.mirror, Arc::clone(topic), lost)
-        .await?)
+        .decide(&context.mirror, move |draft, mirror| {
+            draft.note_expired(mirror, &topic, lost);
+        });
+    Ok(noting.await?)
 }
 
 /// Returns the state record of the turn in the opposite direction that preceded a partition's

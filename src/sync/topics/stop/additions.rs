@@ -131,7 +131,12 @@ impl Additions {
         let mirror = Arc::clone(&context.mirror);
         Some(Effect::run(async move {
             // After a failure the next check writes again.
-            states.end_additions(mirror, ended).await.ok();
+            let ending = states.decide(&mirror, move |draft, mirror| {
+                for (topic, exists) in ended {
+                    draft.end_additions(mirror, &topic, exists);
+                }
+            });
+            ending.await.ok();
             Event::AdditionsEnded
         }))
     }

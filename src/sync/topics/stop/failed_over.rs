@@ -115,8 +115,11 @@ impl FailedOver {
             let mirror = Arc::clone(&context.mirror);
             let topic = Arc::clone(name);
             effects.push(Effect::run(async move {
-                let left = states.leave_topic(Arc::clone(&mirror), Arc::clone(&topic));
-                let left = left.await;
+                let name = Arc::clone(&topic);
+                let leaving = states.decide(&mirror, move |draft, mirror| {
+                    draft.leave_topic(mirror, &name)
+                });
+                let left = leaving.await;
                 if left == Ok(true) {
                     warn!(
                         %mirror, %topic,

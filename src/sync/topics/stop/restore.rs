@@ -224,12 +224,16 @@ pub(crate) async fn review_mismatches(context: &Context) -> Result<(), StepError
         .describe(&topics, &keys)
         .await?;
 
-    let values = described
+    let values: Vec<_> = described
         .into_iter()
         .map(|(topic, configs)| (topic, effective(&configs)))
         .collect();
-    Ok(context
+    let ending = context
         .states
-        .end_changed_mismatches(&context.mirror, values)
-        .await?)
+        .decide(&context.mirror, move |draft, mirror| {
+            for (topic, effective) in values {
+                draft.end_changed_mismatches(mirror, &topic, &effective);
+            }
+        });
+    Ok(ending.await?)
 }

@@ -242,10 +242,14 @@ async fn note_log_starts(context: &Context, topics: &[Arc<str>]) -> Result<(), S
 
     let starts = current_offsets(&context.destination, topics, OffsetKind::LogStart).await?;
     let are_all_read = starts.len() == topics.len();
-    context
+    let noting = context
         .states
-        .note_active_from(&context.mirror, starts)
-        .await?;
+        .decide(&context.mirror, move |draft, mirror| {
+            for (topic, log_starts) in starts {
+                draft.note_active_from(mirror, &topic, log_starts);
+            }
+        });
+    noting.await?;
     if !are_all_read {
         return Err(StepError::Waiting(
             "a leader has not reported its log start".into(),
@@ -291,10 +295,14 @@ pub(crate) async fn note_returns(
     }
 
     let are_all_read = returns.len() == topics.len();
-    context
+    let noting = context
         .states
-        .note_returns(&context.mirror, returns)
-        .await?;
+        .decide(&context.mirror, move |draft, mirror| {
+            for (topic, turn, log_ends) in returns {
+                draft.note_return(mirror, &topic, turn, log_ends);
+            }
+        });
+    noting.await?;
     if !are_all_read {
         return Err(StepError::Waiting(format!(
             "a leader on {} has not reported its log end",

@@ -158,8 +158,10 @@ fn update_topic_notes(
     let context = Arc::clone(context);
     Some(Effect::run(async move {
         let Context { states, mirror, .. } = &*context;
+        let now_ms = (context.wall_clock_ms)();
         let written = tokio::try_join!(
-            states.note_first_seen(mirror, new, (context.wall_clock_ms)()),
+            states.decide(mirror, move |draft, mirror| draft
+                .note_first_seen(mirror, new, now_ms)),
             states.remove_notes(mirror, existing, NoteKind::Acknowledged)
         );
         Event::Written {
@@ -171,7 +173,10 @@ fn update_topic_notes(
 async fn write(context: Arc<Context>, change: WipeChange) -> Event {
     let mirror = &context.mirror;
     let has_begun = change != WipeChange::End;
-    let succeeded = context.states.change_wipe(mirror, change).await.is_ok();
+    let changing = context.states.decide(mirror, move |draft, mirror| {
+        draft.change_wipe(mirror, change)
+    });
+    let succeeded = changing.await.is_ok();
 
     if succeeded && has_begun {
         warn!(
