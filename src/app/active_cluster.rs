@@ -59,7 +59,7 @@ async fn report(view: &View, poll: Poll) -> ActiveReport {
             ActiveReport::unknown("this process is still reading its state topic")
         }
         (Some((mirror, pairing)), None) => {
-            let answer = answer(&mirror.lister.context, &pairing, view.started_ms, topic).await;
+            let answer = answer(&mirror.context, &pairing, view.started_ms, topic).await;
             mirror.followers.record(poll, &answer);
 
             let cluster_names = BySide {

@@ -263,7 +263,7 @@ impl Mirrors {
         let is_mirrored = |topic: &str| {
             views.iter().any(|view| {
                 view.configured.filter.matches(topic)
-                    || view.topics.borrow().topics.contains_key(topic)
+                    || view.context.topics.borrow().topics.contains_key(topic)
             })
         };
 

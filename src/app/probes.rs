@@ -138,7 +138,7 @@ impl Probes {
             only_switch: true,
             ..Default::default()
         };
-        let mut probes = self.broker_probes(&first.destination, Target::DestinationBroker);
+        let mut probes = self.broker_probes(&first.context.destination, Target::DestinationBroker);
         for other in &others {
             let call = self.peers.call(&other.advertised, &request, INTERVAL);
             let call = call.map(|response| response.ok().map(drop));
@@ -146,7 +146,7 @@ impl Probes {
         }
         for mirror in mirrors {
             let target = |id| Target::SourceBroker(Arc::clone(&mirror.configured.name), id);
-            probes.extend(self.broker_probes(&mirror.lister.context.source, target));
+            probes.extend(self.broker_probes(&mirror.context.source, target));
         }
 
         let mut failed: BTreeMap<_, _> = join_all(probes).await.into_iter().collect();
@@ -163,7 +163,7 @@ impl Probes {
         let is_broker =
             |target: &Target| matches!(target, Target::SourceBroker(of, _) if of == name);
         let source = Target::Source(Arc::clone(name));
-        let contact = mirror.source_contact.view();
+        let contact = mirror.context.source_contact.view();
         let is_silent = failed
             .iter()
             .all(|(target, has_failed)| *has_failed || !is_broker(target));
@@ -209,10 +209,10 @@ impl Probes {
                     let verdict = report.as_ref().and_then(|report| report.mirrors.first());
                     match verdict.map(|verdict| &verdict.source) {
                         Some(source) if source.answers == Some(true) => {
-                            mirror.source_contact.responded_elsewhere();
+                            mirror.context.source_contact.responded_elsewhere();
                         }
                         Some(source) if source.is_hindered => {
-                            mirror.source_contact.blocked_elsewhere();
+                            mirror.context.source_contact.blocked_elsewhere();
                         }
                         Some(_) | None => continue,
                     }
@@ -229,11 +229,11 @@ impl Probes {
     /// True if a request or a probe has failed here, or if the source has not responded recently
     /// while a switch or failover is making topics writable.
     fn may_be_unreachable(&self, mirror: &MirrorView) -> bool {
-        let contact = mirror.source_contact.view();
+        let contact = mirror.context.source_contact.view();
         let is_quiet = contact
             .since_last_answer
             .is_none_or(|since| since > ASK_OTHERS_INTERVAL);
-        let silence = mirror.source_contact.silence();
+        let silence = mirror.context.source_contact.silence();
         contact.error.is_some()
             || silence
                 .since_unanswered_probe

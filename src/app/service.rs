@@ -72,7 +72,7 @@ impl Process for View {
         let mirror = Arc::clone(mirror);
         async move {
             let request = Depth::Contact.request(Some(&mirror), VERDICT_WAIT);
-            let Some(source) = view.mirror(&mirror).map(|view| view.lister.context.source) else {
+            let Some(source) = view.mirror(&mirror).map(|view| view.context.source) else {
                 return false;
             };
             let (report, has_all_paths) =
@@ -91,9 +91,7 @@ impl Process for View {
         request: DescribeCopiesRequest,
     ) -> BoxFuture<'static, DescribeCopiesResponse> {
         let mirror = self.mirror(&request.mirror_name);
-        let refresh_interval = mirror
-            .as_ref()
-            .map(|view| view.lister.context.refresh_interval);
+        let refresh_interval = mirror.as_ref().map(|view| view.context.refresh_interval);
         let owners = mirror.map(|view| view.owners);
 
         Box::pin(async move {

@@ -54,7 +54,7 @@ pub(crate) async fn watch_verdicts(view: View, metrics: Metrics) {
                 continue;
             }
             view.states.model().give_way_to_move(name).await;
-            timeout(LONGEST_TIMEOUT, remove_old_notes(&mirror.lister.context))
+            timeout(LONGEST_TIMEOUT, remove_old_notes(&mirror.context))
                 .await
                 .ok();
 
@@ -70,7 +70,7 @@ pub(crate) async fn watch_verdicts(view: View, metrics: Metrics) {
                     pause = SPACING;
                 }
             }
-            looks.push((mirror.lister.context.stop.clone(), of_mirror));
+            looks.push((mirror.context.stop.clone(), of_mirror));
         }
 
         // A reload may have removed a mirror during the check. Its metrics must not reappear.
@@ -89,7 +89,7 @@ async fn until_job_status_changes(view: &View) {
         if view
             .mirrors()
             .iter()
-            .any(|mirror| mirror.jobs.take_readiness_change())
+            .any(|mirror| mirror.context.jobs.take_readiness_change())
         {
             return;
         }
@@ -104,7 +104,7 @@ async fn note_differences(
     clock: &mut DifferenceClock,
     elapsed: Duration,
 ) -> bool {
-    let context = &mirror.lister.context;
+    let context = &mirror.context;
     let noted = context.states.model().differences(&context.mirror);
     let now = ComparisonTime {
         elapsed,
@@ -196,11 +196,11 @@ fn log_new_findings(verdicts: &[Verdict], logged: &BTreeSet<String>) -> BTreeSet
 /// offsets cannot be read. This withdraws that consent for the topics whose end offsets are
 /// readable again, because it covers one outage and not a later one.
 async fn end_acceptance_of_unread_ends(view: &MirrorView) -> Option<()> {
-    let MirrorContext { mirror, states, .. } = &view.lister.context;
+    let MirrorContext { mirror, states, .. } = &view.context;
     let mut readable = states
         .model()
         .noted_topics(NoteKind::UnreadEndsAccepted, mirror);
-    if readable.is_empty() || !view.source_contact.view().reachable {
+    if readable.is_empty() || !view.context.source_contact.view().reachable {
         return None;
     }
 

@@ -140,7 +140,7 @@ impl View {
         occasion: Occasion,
     ) -> Vec<Verdict> {
         let depth = Depth::of(request);
-        let since_last_answer = mirror.source_contact.view().since_last_answer;
+        let since_last_answer = mirror.context.source_contact.view().since_last_answer;
         let is_silent = since_last_answer.is_none_or(|since| since > SHORT_TIMEOUT);
         let limit = if request.is_urgent && is_silent {
             SHORT_TIMEOUT
@@ -172,7 +172,7 @@ impl View {
         };
 
         if let Some(own) = verdicts.first_mut() {
-            if let Some(age) = mirror.jobs.commit_age() {
+            if let Some(age) = mirror.context.jobs.commit_age() {
                 own.commit_age_seconds = Some(age.as_secs_f64());
             }
             self.advise_other_process(own);
@@ -262,11 +262,14 @@ impl View {
 /// Returns what the sync jobs have recently read from the clusters, and adds the errors of the
 /// topics whose preparation keeps being retried.
 fn job_reads(mirror: &MirrorView) -> JobReads {
-    let mut reads = mirror.jobs.recent_reads(mirror.inspector.grace_period());
+    let mut reads = mirror
+        .context
+        .jobs
+        .recent_reads(mirror.inspector.grace_period());
 
     // A topic whose mirroring was stopped does not need its source any more, so its errors are left
     // out.
-    let context = &mirror.lister.context;
+    let context = &mirror.context;
     let is_stopped = |topic| {
         context
             .states
@@ -275,7 +278,7 @@ fn job_reads(mirror: &MirrorView) -> JobReads {
             .is_some_and(|record| record.desired == DesiredState::Stopped)
     };
 
-    let prepared = Arc::clone(&mirror.topics.borrow());
+    let prepared = Arc::clone(&mirror.context.topics.borrow());
     for (topic, entry) in &prepared.topics {
         if let TopicGate::Failed {
             reason,

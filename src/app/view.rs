@@ -19,7 +19,7 @@ use truemirror_domain::status::{
     GroupStatus, HeldTopic, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
     RecordedPartition, Status, TopicError,
 };
-use truemirror_domain::topics::desired::TopicSet;
+
 use truemirror_domain::types::BrokerId;
 use truemirror_failover::forecast::Forecaster;
 use truemirror_failover::listing::Lister;
@@ -27,8 +27,8 @@ use truemirror_failover::removals::Previews;
 use truemirror_failover::switch::Switcher;
 use truemirror_failover::write_fence::WriteFence;
 use truemirror_http as http;
-use truemirror_kafka::cluster::Cluster;
-use truemirror_kafka::cluster::contact::{Contact, ContactView};
+
+use truemirror_kafka::cluster::contact::ContactView;
 use truemirror_kafka::membership::{GroupHandle, Identity, Membership, boot_time};
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::peer::Peers;
@@ -37,7 +37,7 @@ use truemirror_mirror::status::cluster_status;
 use truemirror_readiness::Inspector;
 use truemirror_server::ConfiguredMirror;
 use truemirror_sync::configs::ConfigSync;
-use truemirror_sync::jobs::Jobs;
+use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 
 use crate::followers::Followers;
@@ -50,13 +50,10 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The handles through which the other parts of the process reach one mirror.
 #[derive(Clone)]
 pub(super) struct MirrorView {
-    pub(super) topics: watch::Receiver<Arc<TopicSet>>,
+    pub(super) context: MirrorContext,
     pub(super) status: watch::Receiver<Arc<MirrorStatus>>,
     pub(super) configured: ConfiguredMirror,
-    pub(super) source_contact: Arc<Contact>,
-    pub(super) destination_contact: Arc<Contact>,
-    pub(super) destination: Cluster,
-    pub(super) jobs: Arc<Jobs>,
+
     pub(super) forecaster: Forecaster,
     pub(super) lister: Lister,
     pub(super) configs: ConfigSync,
@@ -71,8 +68,8 @@ pub(super) struct MirrorView {
 impl MirrorView {
     /// Returns the line for `/readyz` while the first request to the source is still pending.
     fn awaited_source(&self) -> Option<String> {
-        let contact = self.source_contact.view_of_responses();
-        let has_cluster_id = self.lister.context.source.cluster_id().is_some();
+        let contact = self.context.source_contact.view_of_responses();
+        let has_cluster_id = self.context.source.cluster_id().is_some();
         if contact.reachable || contact.error.is_some() || has_cluster_id {
             return None;
         }
@@ -87,8 +84,8 @@ impl MirrorView {
     pub(super) fn work(&self) -> MirrorWork {
         MirrorWork {
             name: Arc::clone(&self.configured.name),
-            topics: self.topics.clone(),
-            destination: self.destination.clone(),
+            topics: self.context.topics.clone(),
+            destination: self.context.destination.clone(),
         }
     }
 }
@@ -154,7 +151,8 @@ impl View {
         let destination = destination_view(&mirrors);
         // The contact status is updated only after the first topic listing has completed on both
         // clusters, so a known cluster ID also counts as a response.
-        let has_cluster_id = |mirror: &MirrorView| mirror.destination.cluster_id().is_some();
+        let has_cluster_id =
+            |mirror: &MirrorView| mirror.context.destination.cluster_id().is_some();
         if let Some(error) = destination.error {
             missing.push(format!(
                 "the destination cluster cannot be reached: {error}"
@@ -169,9 +167,12 @@ impl View {
         // Before it has joined the group, this process may still become its leader.
         let membership = self.membership();
         let may_lead = membership.leads || membership.members.is_empty();
-        let knows_topics = mirrors
-            .iter()
-            .map(|mirror| (&*mirror.configured.name, mirror.topics.borrow().known));
+        let knows_topics = mirrors.iter().map(|mirror| {
+            (
+                &*mirror.configured.name,
+                mirror.context.topics.borrow().known,
+            )
+        });
         missing.extend(unknown_work(may_lead, knows_topics));
 
         // An unresponsive source is not itself a reason to be unready. But the conditions above
@@ -209,13 +210,13 @@ impl View {
             let last_contact = metrics
                 .source_last_contact_seconds
                 .with_label_values(&labels);
-            let source = mirror.source_contact.view_of_responses();
+            let source = mirror.context.source_contact.view_of_responses();
             last_contact.set(silent_seconds(source.since_last_answer));
             let stop_estimate = metrics.stop_estimate_seconds.with_label_values(&labels);
             stop_estimate.set(mirror.forecaster.failover_time().silent.as_secs_f64());
 
             let commit_ages = &metrics.group_commit_age_seconds;
-            match mirror.jobs.commit_age() {
+            match mirror.context.jobs.commit_age() {
                 Some(age) => commit_ages
                     .with_label_values(&labels)
                     .set(age.as_secs_f64()),
@@ -248,7 +249,7 @@ impl View {
     fn brokers(&self) -> BTreeSet<BrokerId> {
         let mirrors = self.mirrors();
         let mut known = mirrors.iter().map(|mirror| {
-            let leaders = mirror.destination.leaders();
+            let leaders = mirror.context.destination.leaders();
             leaders.brokers.keys().copied().collect::<BTreeSet<_>>()
         });
         known
@@ -291,7 +292,7 @@ impl View {
             let names = mirrors.iter().map(|mirror| &*mirror.configured.name);
             let cluster_id = mirrors
                 .iter()
-                .find_map(|mirror| mirror.destination.cluster_id());
+                .find_map(|mirror| mirror.context.destination.cluster_id());
 
             Status {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -320,10 +321,10 @@ impl View {
             add_unreplaced_topics(&mut status, model, name);
         }
         status.pair = self.states.pairing(name).map(|pairing| pairing.status());
-        status.jobs = mirror.jobs.view();
+        status.jobs = mirror.context.jobs.view();
         status.switch = model.switch(name).and_then(|switch| switch.words());
         status.write_fence = mirror.write_fence.notice();
-        status.group_repeats = mirror.jobs.repeats();
+        status.group_repeats = mirror.context.jobs.repeats();
         status.stop_estimate_seconds = Some(mirror.forecaster.failover_time().silent.as_secs_f64());
         status
     }
@@ -346,7 +347,7 @@ async fn describe(peers: Arc<Peers>, member: Identity) -> http::PeerResponse {
 fn destination_view(mirrors: &[MirrorView]) -> ContactView {
     let views = mirrors
         .iter()
-        .map(|mirror| mirror.destination_contact.view_of_responses());
+        .map(|mirror| mirror.context.destination_contact.view_of_responses());
     let best = views.min_by_key(|view| {
         let since = view.since_last_answer;
         (!view.reachable, since.is_none(), since)
