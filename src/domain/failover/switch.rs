@@ -46,7 +46,7 @@ const SETTLE: Duration = Duration::from_millis(250);
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long the switch waits for the owners of the partitions to write their end offsets to the
-/// state topic. Older versions never write them.
+/// state topic.
 const RECORDING_TIME: Duration = Duration::from_secs(5);
 
 /// The end offsets of one partition on both clusters, as a switch compares them. All are exclusive.

@@ -91,8 +91,7 @@ pub enum Ending {
     GivenUp,
     /// The partition was PAUSED or FAILED before the stop.
     Halted,
-    /// The process that mirrored the partition exited before it could report, or runs an older
-    /// version.
+    /// The process that mirrored the partition exited before it could report.
     Unreported,
     /// Clients have been using the source, but the mirror had not begun to copy from there.
     Uncopied,

@@ -15,8 +15,8 @@ pub const PEER_CLIENT_ID: &str = "truemirror-peer";
 pub const COMMAND_CLIENT_ID: &str = "truemirror-cli";
 
 /// Returns the client ID for a command that was typed with this name. The name travels there
-/// because the request formats are already released and have no field for it, and an extra request
-/// would delay a failover.
+/// because the requests have no field for it, and an extra request would delay
+/// a failover.
 pub fn client_id_of_command(name: &str) -> String {
     format!("{COMMAND_CLIENT_ID}/{name}")
 }

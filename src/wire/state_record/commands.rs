@@ -47,7 +47,6 @@ mod fields {
             time_ms: i64 [0..],
             /// What made the cluster active. 0: a failover, 1: a planned switch, 2: somebody made
             /// the topic writable manually, 3: a failover of a topic that was already writable.
-            /// Version 0.4.0 reads 3 as an ordinary failover.
             cause: i8 [0..],
             /// If the other site stopped mirroring the topic in this `turn` or a later one, it did
             /// so after this command; -1 if unknown.

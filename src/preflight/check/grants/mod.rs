@@ -101,20 +101,20 @@ impl Script {
 }
 
 /// Returns the file name for `--command-config`. Automation pipes the script into a shell and
-/// relies on the default name, so that stays as released: it is derived from the cluster's address.
-/// The name that `init` suggests is used instead if only that file exists.
+/// relies on the default name, which is derived from the cluster's address. The name that
+/// `init` suggests is used instead if only that file exists.
 fn script_admin_file(tools: &Tools, options: &GrantOptions) -> Option<String> {
     if options.admin_file.is_some() {
         return options.admin_file.clone();
     }
 
     let usual = tools.admin_file()?;
-    let released = admin_file(None, tools.server());
-    let has_only_usual = Path::new(usual).exists() && !Path::new(&released).exists();
+    let by_address = admin_file(None, tools.server());
+    let has_only_usual = Path::new(usual).exists() && !Path::new(&by_address).exists();
     Some(if has_only_usual {
         usual.to_owned()
     } else {
-        released
+        by_address
     })
 }
 

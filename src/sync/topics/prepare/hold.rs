@@ -100,8 +100,8 @@ pub(crate) async fn hold_or_wait(
 /// Waits until the state topic has the ID of the destination topic, which a reverse mirror needs. A
 /// new topic is created with its config overrides, so they can be in force before [`hold`] has run
 /// and stored the ID. Without this wait, a process that is about to coordinate the mirror would
-/// skip that step. After the deadline, mirroring starts anyway, because a coordinating process of
-/// an older version may never store the ID.
+/// skip that step. After the deadline, mirroring starts anyway: the records matter more than the
+/// reverse mirror.
 async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: TopicId) {
     let lacks_id = || {
         let record = context.record(topic);

@@ -279,9 +279,8 @@ impl Packed for RaisedRetention {
     }
 }
 
-/// Version 0.6.0 reads only `ONLY_SLOT`, and approves the records up to that time. The slot stays
-/// empty if the old cluster has responded, so that 0.6.0 reads 1970 and asks an operator. The
-/// offset of partition p is therefore in slot p + 1.
+/// `ONLY_SLOT` has the time, which is all that version 0.6.0 stored. It stays empty if the old
+/// cluster has responded. The offset of partition p is therefore in slot p + 1.
 impl Packed for FailoverPoint {
     fn pack(&self) -> Numbers {
         let (time_slot, mut numbers) = match &self.old_cluster {
