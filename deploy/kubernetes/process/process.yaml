@@ -34,7 +34,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: truemirror
-          image: "truemirror:0.7.0"
+          image: "truemirror:0.8.0"
           args: [run]
           ports:
             - name: listener
