@@ -35,9 +35,10 @@ pub fn exit_code_of(error: &OperateError) -> u8 {
 
 const fn is_dry_run(command: &Command) -> bool {
     match command {
-        Command::Start(args) => args.change.dry_run,
+        Command::Start(args) | Command::Resume(args) | Command::Recover(args) => {
+            args.change.dry_run
+        }
         Command::Pause(args) => args.change.dry_run,
-        Command::Resume(args) | Command::Recover(args) => args.change.dry_run,
         Command::Delete(args) => args.dry_run,
         Command::Failover(args) | Command::Stop(args) => args.flags.change.dry_run,
         Command::Switch(args) => args.flags.dry_run,

@@ -17,8 +17,7 @@ use crate::follow::FollowArgs;
 use crate::help;
 use crate::operate::FinishArgs;
 use crate::operate::{
-    DeleteArgs, DescribeArgs, FailoverArgs, ListArgs, PauseArgs, ResumeArgs, StartArgs, StatusArgs,
-    SwitchArgs,
+    DeleteArgs, DescribeArgs, FailoverArgs, ListArgs, PauseArgs, StartArgs, StatusArgs, SwitchArgs,
 };
 use crate::replay::ReplayArgs;
 use crate::user::UserArgs;
@@ -172,7 +171,7 @@ pub enum Command {
     /// If on_divergence will remove records, the command shows them first, and asks for
     /// confirmation in a terminal.
     #[command(after_help = help::RESUME_HELP)]
-    Resume(ResumeArgs),
+    Resume(StartArgs),
     /// Make the standby active when the other cluster is down; may lose records
     ///
     /// Before it asks for confirmation, the command shows whether the active cluster is reachable,
@@ -226,7 +225,7 @@ pub enum Command {
     /// If on_divergence will remove records, the command shows them first, and asks for
     /// confirmation in a terminal.
     #[command(after_help = help::RECOVER_HELP)]
-    Recover(ResumeArgs),
+    Recover(StartArgs),
     /// Run a command whenever the active cluster of a pair changes
     ///
     /// Asks both sites for the active cluster every second, and runs COMMAND at the start and after
@@ -415,8 +414,9 @@ mod tests {
         let flags = |command: &str, flags: &str| {
             let line = format!("truemirror {command} -m m --all {flags}");
             let removal = match CommandLine::read(line.split_whitespace()).ok()?.command {
-                Command::Start(args) => args.removal,
-                Command::Resume(args) | Command::Recover(args) => args.removal,
+                Command::Start(args) | Command::Resume(args) | Command::Recover(args) => {
+                    args.removal
+                }
                 _ => RemovalFlags::default(),
             };
             Some((removal.yes, removal.json))

@@ -84,7 +84,7 @@ pub struct DescribeFlags {
     pub verbose: bool,
 }
 
-/// Arguments of `start`.
+/// Arguments of `start`, `resume` and `recover`.
 #[derive(Debug, Args)]
 pub struct StartArgs {
     #[command(flatten)]
@@ -106,19 +106,6 @@ pub struct PauseArgs {
     pub mirror: MirrorArgs,
     #[command(flatten)]
     pub change: ChangeFlags,
-}
-
-/// Arguments of `resume` and `recover`.
-#[derive(Debug, Args)]
-pub struct ResumeArgs {
-    #[command(flatten)]
-    pub route: RouteArgs,
-    #[command(flatten)]
-    pub mirror: MirrorArgs,
-    #[command(flatten)]
-    pub change: ChangeFlags,
-    #[command(flatten)]
-    pub removal: RemovalFlags,
 }
 
 const FAILOVER_TIMEOUT_HELP: &str =
@@ -420,9 +407,8 @@ mod tests {
                     Command::Status(args) => args.route,
                     Command::List(args) => args.route,
                     Command::Describe(args) => args.route,
-                    Command::Start(args) => args.route,
+                    Command::Start(args) | Command::Resume(args) => args.route,
                     Command::Pause(args) => args.route,
-                    Command::Resume(args) => args.route,
                     Command::Stop(args) => args.route,
                     Command::Switch(args) => args.route,
                     Command::Delete(args) => args.route,

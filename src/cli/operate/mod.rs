@@ -28,7 +28,7 @@ use truemirror_wire::mirror_rpc::{
 pub use self::arguments::{
     ChangeFlags, DeleteArgs, DescribeArgs, DescribeFlags, DirectionArgs, FailoverArgs,
     FailoverFlags, FinishArgs, FinishFlags, LimitArgs, ListArgs, MirrorArgs, PauseArgs,
-    RemovalFlags, ResumeArgs, RouteArgs, StartArgs, StatusArgs, SwitchArgs, SwitchFlags,
+    RemovalFlags, RouteArgs, StartArgs, StatusArgs, SwitchArgs, SwitchFlags,
 };
 use self::change::{Change, TopicCommand};
 pub use self::connection::invocation::Invocation;
