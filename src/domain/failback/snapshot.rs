@@ -125,12 +125,12 @@ impl Site {
     }
 
     /// True if the mirror into this cluster has copied the topic while its original had no id. Such
-    /// a turn stores the states of the partitions, but not the turn itself.
+    /// a turn stores the states of the partitions and the id of the copy, but not the turn itself.
+    /// A turn that was stopped before it began to copy has stored neither id.
     pub(super) fn has_copied_without_id(&self) -> bool {
-        let lacks_id = self
-            .record
-            .as_ref()
-            .is_some_and(|record| record.source_topic_id.is_zero());
+        let lacks_id = self.record.as_ref().is_some_and(|record| {
+            record.source_topic_id.is_zero() && !record.destination_topic_id.is_zero()
+        });
         lacks_id && self.has_partitions && self.turn_in_history == 0
     }
 

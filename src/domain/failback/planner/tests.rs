@@ -243,6 +243,30 @@ fn a_topic_from_a_source_without_topic_ids_still_counts_as_mirrored() {
 }
 
 #[test]
+fn a_turn_that_never_began_to_copy_does_not_make_a_recreated_topic_its_standby() {
+    // Without the id of its copy, the turn has ended before it could learn that of the original.
+    for (copied_into, wanted) in [
+        (SOURCE, Act::Claim),
+        (TopicId::default(), Wait(NoActiveCluster)),
+    ] {
+        let theirs = TopicValue {
+            source_topic_id: TopicId::default(),
+            destination_topic_id: copied_into,
+            ..stopped_there(1)
+        };
+        let mut topic = with_logs(
+            facts(None, Some(theirs)),
+            log(SOURCE, true),
+            log(NEW, false),
+        );
+        topic.source.has_partitions = true;
+        topic.source.commands = Some(command(1, 10, None));
+
+        assert_eq!(plan_topic(Link::Mutual, topic).act, wanted);
+    }
+}
+
+#[test]
 fn a_failover_unaware_of_the_other_sites_failover_is_a_conflict() {
     // The source became active after accepting this site's command from time 10.
     let mut topic = facts(Some(stopped_here(2)), Some(stopped_there(3)));
