@@ -193,10 +193,33 @@ fn text_field(text: Option<&str>) -> Option<String> {
     text.map(|text| shortened(text, TEXT_CHARS))
 }
 
+/// Cuts a long text after its last whole clause, because half a command is not safe to paste.
 fn shortened(text: &str, most_chars: usize) -> String {
     let mut kept: String = text.chars().take(most_chars).collect();
-    if kept.len() < text.len() {
-        kept.push_str("...");
+    if kept.len() == text.len() {
+        return kept;
     }
-    kept
+
+    let separators = ["\n", "; ", ": "].into_iter();
+    let clause_ends = separators.filter_map(|mark| Some(kept.rfind(mark)? + mark.len()));
+    kept.truncate(clause_ends.max().unwrap_or(kept.len()));
+    kept + "..."
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shortened_text_has_a_whole_command_or_none() {
+        let text = "denied; grant it: kafka-acls.sh --add --topic orders; then retry";
+
+        assert_eq!(shortened(text, 50), "denied; grant it: ...");
+        assert_eq!(
+            shortened(text, 60),
+            "denied; grant it: kafka-acls.sh --add --topic orders; ..."
+        );
+        assert_eq!(shortened(text, 100), text);
+        assert_eq!(shortened("orders", 3), "ord...");
+    }
 }
