@@ -221,6 +221,8 @@ impl View {
             jobs: runs_jobs.then(|| job_reads(mirror)),
             is_periodic_check: occasion == Occasion::PeriodicCheck,
             has_failed_acl_sync: false,
+            members: self.group.membership().borrow().members.clone(),
+            offers: self.group.offers().as_ref().clone(),
         };
         mirror.inspector.inspect(depth, limit, &measured).await
     }

@@ -34,6 +34,8 @@ static UNMEASURED: Measured = Measured {
     jobs: None,
     is_periodic_check: false,
     has_failed_acl_sync: false,
+    members: Vec::new(),
+    offers: BTreeMap::new(),
 };
 
 static NO_DETAILS: Details = Details::NOT_ASKED;

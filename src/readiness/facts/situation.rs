@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use truemirror_config::{Config, Mirror};
 use truemirror_coordinator::{ReadModel, TopicSelector, Upstream};
+use truemirror_domain::assign::offers::Offers;
 use truemirror_domain::comparison::JobReads;
 use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::planner::Plan;
@@ -13,6 +14,7 @@ use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_inventory::ClusterFacts;
+use truemirror_kafka::membership::Identity;
 
 use crate::depth::Depth;
 
@@ -55,6 +57,10 @@ pub struct Measured {
     pub is_periodic_check: bool,
     /// The caller has just found that the ACL sync cannot work, even if no job has reported it.
     pub has_failed_acl_sync: bool,
+    /// The members of the process's group, as of its last assignment.
+    pub members: Vec<Identity>,
+    /// What these members have reported then.
+    pub offers: Offers,
 }
 
 /// A snapshot of both clusters. "Source" and "destination" are those of this site's mirror.

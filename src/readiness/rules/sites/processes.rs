@@ -210,9 +210,19 @@ fn no_process(facts: &MirrorFacts<'_>) -> Option<Finding> {
 }
 
 fn path_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
-    let described = facts.destination.members.value().into_iter().flatten();
+    let network = MirrorNetwork {
+        mirror: facts.mirror,
+        cluster_names: facts.names(),
+        source_responds: facts.source.listing.is_known(),
+    };
+
+    // Kafka describes no members during a rebalance, which does not mend their broken paths.
+    let Some(described) = facts.destination.members.value() else {
+        return network.broken_paths(&facts.measured.members, &facts.measured.offers);
+    };
+
     let members: Vec<_> = described
-        .clone()
+        .iter()
         .map(|member| member.identity.clone())
         .collect();
     let offer_of = |member: &DescribedMember| {
@@ -221,13 +231,7 @@ fn path_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
             member.offer.clone()?,
         ))
     };
-    let offers: Offers = described.filter_map(offer_of).collect();
-
-    let network = MirrorNetwork {
-        mirror: facts.mirror,
-        cluster_names: facts.names(),
-        source_responds: facts.source.listing.is_known(),
-    };
+    let offers: Offers = described.iter().filter_map(offer_of).collect();
     network.broken_paths(&members, &offers)
 }
 
