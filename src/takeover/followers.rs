@@ -295,7 +295,7 @@ mod tests {
         let (_sent, heartbeats) = watch::channel(None);
         let logs = Arc::new(Logs::new(heartbeats));
         let mut tasks = JoinSet::new();
-        logs.open(KEY, CutLog::new(7, None, LeaderEpoch(1)));
+        logs.open(KEY, CutLog::new(7..9, None, &[ONE], LeaderEpoch(1)));
         let mut stream = connect(&logs, &mut tasks).await;
         let code = fetch(&mut stream, 9).await.error_code;
         assert_eq!(code, ErrorCode::NOT_LEADER_OR_FOLLOWER);

@@ -576,11 +576,16 @@ impl Takeover {
             from,
             end,
         } = cut;
-        let Some((leader, leader_epoch)) = self.cluster.leader(partition) else {
+        let leaders = self.cluster.leaders();
+        let (Some((leader, leader_epoch)), Some(listed)) =
+            (self.cluster.leader(partition), leaders.partition(partition))
+        else {
             return Err(TakeoverError::Retriable(format!(
                 "{partition} has no leader"
             )));
         };
+        let mut replicas = listed.replicas.clone();
+        replicas.retain(|id| *id != self.broker_id());
 
         let context = format!("cannot read the end offsets of {partition}");
         let kinds = [LogStart, LogEnd, HighWatermark];
@@ -601,6 +606,12 @@ impl Takeover {
         } else {
             None
         };
-        Ok(TakenPartition::cut(cut, last_epoch, leader_epoch, tiering))
+        Ok(TakenPartition::cut(
+            cut,
+            last_epoch,
+            &replicas,
+            leader_epoch,
+            tiering,
+        ))
     }
 }

@@ -266,6 +266,14 @@ impl Logs {
         self.wake_all();
     }
 
+    /// See [`CutLog::stray_end`].
+    pub(super) fn stray_end(&self, key: LogKey) -> Option<i64> {
+        match self.logs().get(&key)? {
+            Log::Cut(log) => log.stray_end(),
+            Log::Loaded(_) => None,
+        }
+    }
+
     /// True if all these brokers have truncated their logs to our end offset.
     pub(super) fn is_cut_at(&self, key: LogKey, brokers: &[BrokerId]) -> bool {
         matches!(self.logs().get(&key), Some(Log::Cut(log)) if log.is_cut_at(brokers))
@@ -345,21 +353,27 @@ impl Logs {
             }
         }
 
+        // This follower may be the last one that a truncation has waited for.
+        self.changed.notify_waiters();
         let responses = asked
             .into_iter()
             .map(|asked| (asked.key.topic_id, asked.data));
         responses.collect()
     }
 
-    /// Records a follower's fetch offsets for the loads. That can allow a load to start, advance a
+    /// Records a follower's fetch offsets. That can allow a truncation or a load to start, advance a
     /// high watermark, or free the memory of a chunk.
     fn note(&self, follower: BrokerId, partitions: &[FetchedPartition]) {
         let mut logs = self.logs();
         for asked in partitions {
-            if let Some(Log::Loaded(loaded)) = logs.get_mut(&asked.key) {
-                loaded.log.fetched(follower, asked.requested);
-                let high_watermark = loaded.log.high_watermark();
-                loaded.reached.store(high_watermark, Ordering::Relaxed);
+            match logs.get_mut(&asked.key) {
+                Some(Log::Loaded(loaded)) => {
+                    loaded.log.fetched(follower, asked.requested);
+                    let high_watermark = loaded.log.high_watermark();
+                    loaded.reached.store(high_watermark, Ordering::Relaxed);
+                }
+                Some(Log::Cut(log)) => log.fetched(follower, asked.requested),
+                None => {}
             }
         }
         drop(logs);

@@ -96,11 +96,12 @@ impl TakenPartition {
     pub(super) fn cut(
         cut: &Truncation,
         last_epoch: Option<LeaderEpoch>,
+        replicas: &[BrokerId],
         followed: LeaderEpoch,
         tiering: Tiering,
     ) -> Self {
         let planned = PlannedTruncation {
-            log: CutLog::new(cut.from, last_epoch, followed),
+            log: CutLog::new(cut.from..cut.end, last_epoch, replicas, followed),
             followed,
             cut: cut.clone(),
             unchecked_tiering: tiering,
@@ -194,6 +195,14 @@ impl TakenPartition {
         listed: Option<&PartitionMetadata>,
         elapsed: Duration,
     ) -> Option<Result<(), TakeoverError>> {
+        if let (Some(end), Task::Cut(planned)) = (logs.stray_end(self.key()), &self.task) {
+            return Some(Err(TakeoverError::moved(
+                &self.partition,
+                end,
+                planned.cut.end,
+            )));
+        }
+
         let mut real_brokers = listed
             .map(|listed| listed.replicas.clone())
             .unwrap_or_default();

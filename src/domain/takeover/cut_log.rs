@@ -8,7 +8,8 @@
 //! the last epoch that both have, and the end of that epoch in the leader's log. The follower
 //! truncates to that offset, and fetches again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use crate::types::{BrokerId, LeaderEpoch};
 
@@ -55,6 +56,13 @@ enum FollowerProgress {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CutLog {
     end: i64,
+    /// The records below this offset were compared with the source's, and rescued if necessary.
+    compared_end: i64,
+    /// The replicas that have not shown, since the election, that they end at or below
+    /// `compared_end`. A record with `acks=1` can arrive up to the election.
+    unchecked: BTreeSet<BrokerId>,
+    /// The end of a replica that has such a record.
+    stray_end: Option<i64>,
     /// The epoch of the last record below `end`; `None` without such a record.
     last_epoch: Option<LeaderEpoch>,
     /// The epoch of the real leader that truemirror has followed.
@@ -67,11 +75,19 @@ pub struct CutLog {
 }
 
 impl CutLog {
-    /// A log that ends at `end`, below the end of the other replicas. `followed` is the current
-    /// epoch of the leader.
-    pub const fn new(end: i64, last_epoch: Option<LeaderEpoch>, followed: LeaderEpoch) -> Self {
+    /// A log without the offsets `cut`, which are the last ones of the `replicas`. `followed` is the
+    /// current epoch of the leader.
+    pub fn new(
+        cut: Range<i64>,
+        last_epoch: Option<LeaderEpoch>,
+        replicas: &[BrokerId],
+        followed: LeaderEpoch,
+    ) -> Self {
         Self {
-            end,
+            end: cut.start,
+            compared_end: cut.end,
+            unchecked: replicas.iter().copied().collect(),
+            stray_end: None,
             last_epoch,
             followed,
             leads_in: None,
@@ -101,9 +117,32 @@ impl CutLog {
         self.closed = true;
     }
 
+    /// The end of a replica that has records which nobody has compared. No log is truncated then.
+    pub const fn stray_end(&self) -> Option<i64> {
+        self.stray_end
+    }
+
+    /// Notes where the log of a follower ends.
+    pub fn fetched(&mut self, follower: BrokerId, request: FollowerRequest) {
+        if request.leader_epoch <= self.followed {
+            return;
+        }
+
+        if request.offset > self.compared_end {
+            self.stray_end = Some(request.offset);
+            self.close();
+        } else {
+            self.unchecked.remove(&follower);
+        }
+    }
+
     /// Answers a follower.
     pub fn answer(&mut self, follower: BrokerId, request: FollowerRequest) -> FollowerResponse {
-        if self.closed || request.leader_epoch <= self.followed {
+        self.fetched(follower, request);
+
+        // No follower may truncate before all are checked. It could be elected after an abort, and
+        // would then make the others drop their stray records.
+        if self.closed || request.leader_epoch <= self.followed || !self.unchecked.is_empty() {
             return FollowerResponse::NotLeader;
         }
 
@@ -176,7 +215,7 @@ mod tests {
     }
 
     fn log(last_epoch: Option<i32>) -> CutLog {
-        CutLog::new(70, last_epoch.map(LeaderEpoch), LeaderEpoch(5))
+        CutLog::new(70..100, last_epoch.map(LeaderEpoch), &[ONE], LeaderEpoch(5))
     }
 
     fn diverges(epoch: i32) -> FollowerResponse {
@@ -213,6 +252,22 @@ mod tests {
                 response,
                 "{last:?} {request:?}"
             );
+        }
+    }
+
+    #[test]
+    fn no_follower_truncates_if_one_has_a_record_beyond_the_compared_end() {
+        for (end_of_two, response, stray_end) in [
+            (100, diverges(3), None),
+            (101, FollowerResponse::NotLeader, Some(101)),
+        ] {
+            let mut log = CutLog::new(70..100, Some(LeaderEpoch(3)), &[ONE, TWO], LeaderEpoch(5));
+            let first = request(6, 100, 5);
+            assert_eq!(log.answer(ONE, first), FollowerResponse::NotLeader);
+
+            assert_eq!(log.answer(TWO, request(6, end_of_two, 5)), response);
+            assert_eq!(log.answer(ONE, first), response);
+            assert_eq!(log.stray_end(), stray_end);
         }
     }
 

@@ -219,7 +219,8 @@ impl Change for Truncating {
 
     fn begin(&mut self, followed: LeaderEpoch) -> bool {
         let last = self.cut.checked_sub(1).map(|last| LeaderEpoch(LOG[last]));
-        self.ours = Some(CutLog::new(self.cut as i64, last, followed));
+        let cut = self.cut as i64..LOG.len() as i64;
+        self.ours = Some(CutLog::new(cut, last, &REAL, followed));
         true
     }
 
