@@ -70,7 +70,7 @@ impl Switcher {
     ) -> Result<BTreeMap<Arc<str>, String>, Box<dyn Error + Send + Sync>> {
         let context = self.context();
         let requests = FinalChanges {
-            connection: context.destination.any(Lane::Control).await?,
+            connection: context.destination.any(Lane::Changes).await?,
             timeout: context.request_timeout,
         };
         let exclude = &self.configs.exclude;

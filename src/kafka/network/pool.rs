@@ -31,8 +31,10 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(250);
 /// work therefore use different connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Lane {
-    /// Metadata, configs, offsets.
+    /// Reads of metadata, configs and offsets.
     Control,
+    /// Changes of configs, ACLs and quotas, for which a broker waits for the controller.
+    Changes,
     /// The long polls of one loop of Fetch requests. Each loop has its own number.
     Fetch(u16),
     /// Produce requests. A broker can have several such connections, each with its own number.

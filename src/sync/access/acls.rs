@@ -213,7 +213,7 @@ impl AclCopy {
             .lockout_guard
             .hold_back(&self.context, scope.acls.destination, &mut changes)
             .await?;
-        let destination = context.destination.any(Lane::Control).await?;
+        let destination = context.destination.any(Lane::Changes).await?;
         self.apply_and_report(&destination, changes).await?;
         held_back.map_or(Ok(()), |report| Err(AclError::failed(report)))
     }

@@ -126,7 +126,7 @@ impl Denials<'_> {
         self,
         rules: &[AclRule],
     ) -> Result<Vec<(AclRule, Refusal)>, AclError> {
-        let connection = self.cluster.any(Lane::Control).await?;
+        let connection = self.cluster.any(Lane::Changes).await?;
         let mut rejected = Vec::new();
         for chunk in rules.chunks(CREATED_AT_ONCE) {
             let responses = create_acls(&connection, chunk, self.timeout).await;
@@ -169,7 +169,7 @@ impl Denials<'_> {
         };
 
         for filters in deletions::requests(&rules, &existing) {
-            let connection = self.cluster.any(Lane::Control).await?;
+            let connection = self.cluster.any(Lane::Changes).await?;
             let deleted = delete_matching_acls(&connection, example, &filters, self.timeout).await;
             let deleted = deleted.map_err(|error| self.error(&error))?;
             self.restore(&deleted.rules - &rules).await?;

@@ -140,7 +140,7 @@ impl QuotaCopy {
 
         let at_source = self.in_scope(at_source).await?;
 
-        let destination = self.context.destination.any(Lane::Control).await;
+        let destination = self.context.destination.any(Lane::Changes).await;
         let destination = destination.map_err(RoundError::unreached)?;
         let at_destination = describe_quotas(&destination, limit)
             .await

@@ -98,7 +98,7 @@ impl MirrorContext {
     /// Unix time in milliseconds.
     pub(crate) async fn test_principal(&self, now_ms: i64) -> Result<Principal, AclError> {
         let timeout = self.request_timeout;
-        let connection = self.destination.any(Lane::Control).await?;
+        let connection = self.destination.any(Lane::Changes).await?;
         let group = probe_group(random());
         let rule = probe(&group);
 
@@ -221,7 +221,7 @@ impl MirrorContext {
             return Ok(());
         }
 
-        let connection = self.destination.any(Lane::Control).await?;
+        let connection = self.destination.any(Lane::Changes).await?;
         self.remove_probes(&connection, &left).await
     }
 

@@ -138,7 +138,7 @@ impl FillConfigs {
     /// Gives each topic the configs of its stage, or restores its usual ones. Returns an error
     /// message if the destination or the state topic does not respond.
     async fn set_configs(&mut self, topics: &BTreeMap<Arc<str>, FillState>) -> Result<(), String> {
-        let connection = self.context.destination.any(Lane::Control).await;
+        let connection = self.context.destination.any(Lane::Changes).await;
         let connection = connection.map_err(message)?;
         let differing = self.differing(&connection, topics).await?;
         if differing.is_empty() {

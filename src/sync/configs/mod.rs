@@ -402,7 +402,7 @@ impl ConfigCopy {
             request_timeout,
             ..
         } = &self.context;
-        let connection = destination.any(Lane::Control).await.map_err(unreached)?;
+        let connection = destination.any(Lane::Changes).await.map_err(unreached)?;
         let defaults = broker_defaults(&connection, states, *request_timeout)
             .await
             .map_err(unreached)?;
@@ -640,7 +640,7 @@ impl ConfigCopy {
         mut changes: Vec<(Arc<str>, Vec<ConfigChange>)>,
     ) -> Result<Option<String>, String> {
         let mirror = Arc::clone(&self.context.mirror);
-        let connection = self.context.destination.any(Lane::Control).await;
+        let connection = self.context.destination.any(Lane::Changes).await;
         let connection = connection.map_err(unreached)?;
 
         // Once mirroring has stopped, a topic has its own configs again, and must not get those of

@@ -305,7 +305,7 @@ impl GroupConfigCopy {
         group: &Arc<str>,
         changes: &[ConfigChange],
     ) -> Result<Result<(), Refusal>, RoundError> {
-        let connection = self.context.destination.any(Lane::Control).await;
+        let connection = self.context.destination.any(Lane::Changes).await;
         let connection = connection.map_err(RoundError::unreached)?;
         let timeout = self.context.request_timeout;
         let outcome = alter_group_configs(&connection, group, changes, timeout).await;

@@ -185,7 +185,7 @@ async fn hold(
         ));
     };
 
-    let connection = context.destination.any(Lane::Control).await?;
+    let connection = context.destination.any(Lane::Changes).await?;
     let (described, defaults) = tokio::join!(
         destination_configs(context, &connection, topic),
         destination_defaults(context)

@@ -41,7 +41,7 @@ pub(crate) async fn record(
     topic: &Arc<str>,
     record: &TopicValue,
 ) -> Result<bool, StepError> {
-    let connection = context.destination.any(Lane::Control).await?;
+    let connection = context.destination.any(Lane::Changes).await?;
     let configs = destination_configs(context, &connection, topic).await?;
 
     let mut value = record.clone();

@@ -108,7 +108,7 @@ pub(crate) async fn forget_deleted(
 
 async fn final_changes(context: &Context) -> Result<FinalChanges, StepError> {
     Ok(FinalChanges {
-        connection: context.destination.any(Lane::Control).await?,
+        connection: context.destination.any(Lane::Changes).await?,
         timeout: context.request_timeout,
     })
 }
