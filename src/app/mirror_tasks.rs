@@ -189,9 +189,9 @@ impl MirrorBuilder<'_> {
         Ok(MirrorContext {
             mirror: name.into(),
             source_contact: Arc::new(Contact::of(name, &source)),
+            destination_contact: Arc::new(Contact::of(name, &destination)),
             source,
             destination,
-            destination_contact: Arc::new(Contact::new(name, Side::Destination)),
             source_cluster_id: mirror.source.cluster_id.as_deref().map(Arc::from),
             topics,
             states: process.states.clone(),
@@ -291,7 +291,13 @@ impl MirrorBuilder<'_> {
             &context.upstream,
             context.states.pairing(&mirror.name),
         )
-        .in_process(&context.states);
+        .in_process(
+            &context.states,
+            BySide {
+                source: Arc::clone(&context.source_contact),
+                destination: Arc::clone(&context.destination_contact),
+            },
+        );
         let inspector = Arc::new(inspector);
         let switcher = Switcher {
             lister: lister.clone(),

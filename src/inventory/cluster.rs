@@ -50,6 +50,7 @@ impl ClusterReader<'_> {
             tools: cluster.tools(),
             cluster_id: cluster.cluster_id(),
             is_replaced: cluster.is_replaced(),
+            is_up: false,
             contact: Seen::NOT_ASKED,
             listing: Seen::NOT_ASKED,
             last_listing: cluster.leaders(),

@@ -22,6 +22,8 @@ pub struct ClusterFacts {
     pub cluster_id: Option<Arc<str>>,
     /// True if the bootstrap servers now lead to a cluster with a different ID.
     pub is_replaced: bool,
+    /// True if a running process does not count the cluster as down, whatever `contact` says.
+    pub is_up: bool,
     /// The response to the first metadata request, which may have named only a few topics.
     pub contact: Seen<Arc<Metadata>>,
     /// The metadata of all topics. Not asked if the first request named only some.

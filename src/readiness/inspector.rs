@@ -13,6 +13,7 @@ use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::migration::acls::ActiveTopics;
 use truemirror_domain::side::BySide;
 use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::cluster::contact::Contact;
 
 use crate::applications::Applications;
 use crate::depth::Depth;
@@ -59,6 +60,7 @@ impl Inspector {
                 clusters: clusters.map(Cluster::clone),
                 states: states.clone(),
                 process_states: None,
+                contacts: None,
                 upstream: upstream.clone(),
                 pairing,
             },
@@ -68,8 +70,9 @@ impl Inspector {
     /// Marks this as the inspector of a running process. Its view of the state topics can be
     /// outdated, so an inspection first waits until the process has read them to their end.
     #[must_use]
-    pub fn in_process(mut self, states: &Handle) -> Self {
+    pub fn in_process(mut self, states: &Handle, contacts: BySide<Arc<Contact>>) -> Self {
         self.connections.process_states = Some(states.clone());
+        self.connections.contacts = Some(contacts);
         self
     }
 

@@ -8,6 +8,7 @@ use truemirror_coordinator::{Handle, Pairing, ReadModel, Upstream};
 use truemirror_domain::side::BySide;
 use truemirror_inventory::ClusterReader;
 use truemirror_kafka::cluster::Cluster;
+use truemirror_kafka::cluster::contact::Contact;
 
 pub(crate) type Readers<'c> = BySide<ClusterReader<'c>>;
 
@@ -20,6 +21,8 @@ pub(crate) struct Connections {
     /// The handle with which a running process consumes that same topic; `None` for a standalone
     /// command.
     pub(crate) process_states: Option<Handle>,
+    /// How that process decides whether a cluster is down.
+    pub(crate) contacts: Option<BySide<Arc<Contact>>>,
     /// The state topic of the source.
     pub(crate) upstream: Upstream,
     pub(crate) pairing: Option<Arc<Pairing>>,

@@ -122,7 +122,12 @@ impl Connections {
                 Depth::Contact => Topics::Named(self.recorded_rescue_topics(setup, side)),
                 Depth::Findings | Depth::Lag | Depth::Switch | Depth::Finish => Topics::All,
             };
-            readers[side].facts(&self.names[side], topics, group).await
+            let facts = readers[side].facts(&self.names[side], topics, group).await;
+            let contacts = self.contacts.as_ref();
+            ClusterFacts {
+                is_up: contacts.is_some_and(|contacts| !contacts[side].is_down()),
+                ..facts
+            }
         };
 
         // Only a pair has truemirror processes at the source's site.

@@ -152,12 +152,16 @@ pub async fn run(
     hold_wanted: mpsc::Receiver<Arc<str>>,
 ) -> Result<(), TopicsError> {
     let stop = context.stop.clone();
-    let (source, contact) = (context.source.clone(), Arc::clone(&context.source_contact));
-    let mut reconciler = TopicReconciler::new(context, options, sets);
+    let source_probes = context.source_contact.probe_while_silent(&context.source);
+    let destination_probes = context
+        .destination_contact
+        .probe_while_silent(&context.destination);
+    let mut reconciler = TopicReconciler::new(context.clone(), options, sets);
     tokio::select! {
         () = stop.cancelled() => Ok(()),
         error = reconciler.run(hold_wanted) => Err(error),
-        never = Box::pin(contact.probe_while_silent(&source)) => match never {},
+        never = Box::pin(source_probes) => match never {},
+        never = Box::pin(destination_probes) => match never {},
     }
 }
 

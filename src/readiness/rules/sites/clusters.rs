@@ -2,6 +2,7 @@
 //! not the cluster that the mirror expects.
 
 use truemirror_coordinator::copies::KEEP_PREFIX;
+use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::Side;
@@ -103,6 +104,12 @@ fn unreachable_finding(
             text,
             "fix the cause, then test the connection: truemirror check".to_owned(),
         )
+    } else if cluster.is_up {
+        let text = format!("{name} has not responded to this check\n{error}");
+        let remedy = format!(
+            "check again: {name} counts as down only when no broker has responded for {SILENT:?}"
+        );
+        (text, remedy)
     } else {
         (format!("{name} is unreachable\n{error}"), remedy)
     };

@@ -118,6 +118,7 @@ fn cluster(side: Side, name: &str) -> ClusterFacts {
         tools: Tools::example(side),
         cluster_id: Some(name.into()),
         is_replaced: false,
+        is_up: false,
         contact: listing.clone(),
         listing,
         last_listing: Arc::default(),
