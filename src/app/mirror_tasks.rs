@@ -393,7 +393,7 @@ impl MirrorBuilder<'_> {
             finishing::run(context.clone()),
             // The job runs even if no setting asks for a fence, to remove the ACLs that an earlier
             // configuration has created.
-            fences::run(fences),
+            fences::run(Arc::clone(&fences)),
             view.write_fence.clone().run(),
             source_watch::run(context.clone(), view.lister.selector.clone()),
         ]);
@@ -408,7 +408,7 @@ impl MirrorBuilder<'_> {
         }
         if !mirror.acls.filter.is_empty() {
             let filter = mirror.acls.filter.clone();
-            jobs.push(acls::run(context.clone(), filter));
+            jobs.push(acls::run(context.clone(), filter, fences));
         }
         if mirror.quotas.sync {
             let client_id = self.config.destination.connection.client_id.as_str();

@@ -39,6 +39,7 @@ use truemirror_kafka::network::connection::Connection;
 
 use crate::access::acl_error::{AclError, at_destination, is_certainly_not_created, remedy};
 use crate::access::denials::Denials;
+use crate::access::fences::StandbyFences;
 use crate::access::lockout_guard::LockoutGuard;
 use crate::access::scope::{ScopeReading, read_acls};
 use crate::jobs::RoundError;
@@ -54,7 +55,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Copies the ACLs that fit `filter` until the mirror stops.
 #[truemirror_host::boxed]
-pub async fn run(context: MirrorContext, filter: AclFilter) {
+pub async fn run(context: MirrorContext, filter: AclFilter, fences: Arc<StandbyFences>) {
     let schedule = Schedule {
         interval: context.refresh_interval,
         deadline: DEADLINE,
@@ -62,6 +63,7 @@ pub async fn run(context: MirrorContext, filter: AclFilter) {
     let job = AclCopy {
         context: context.clone(),
         filter,
+        fences,
         begun: Instant::now(),
         unwanted: BTreeSet::new(),
         without_authorizer: None,
@@ -91,6 +93,7 @@ impl RoundStats {
 struct AclCopy {
     context: MirrorContext,
     filter: AclFilter,
+    fences: Arc<StandbyFences>,
     begun: Instant,
     /// The mirror's ACLs that the last round found unwanted. An ACL is removed only if two rounds
     /// in a row find it unwanted: a broker that lags may not show a new ACL yet.
@@ -196,7 +199,7 @@ impl AclCopy {
 
         // If all topics were stopped meanwhile, the mirror has failed over, and its ACLs stay.
         if changes.is_empty() || !self.is_due() {
-            return Ok(());
+            return self.fences.extend_to(BTreeSet::new()).await;
         }
 
         self.leave_to_others(&references, &mut changes.remove)
@@ -213,6 +216,7 @@ impl AclCopy {
             .lockout_guard
             .hold_back(&self.context, scope.acls.destination, &mut changes)
             .await?;
+        self.fences.extend_to(changes.create.clone()).await?;
         let destination = context.destination.any(Lane::Changes).await?;
         self.apply_and_report(&destination, changes).await?;
         held_back.map_or(Ok(()), |report| Err(AclError::failed(report)))

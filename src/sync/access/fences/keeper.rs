@@ -36,8 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 #[derive(PartialEq, Eq)]
 struct Inputs {
     duties: Duties,
-    /// The ACLs on topics that the mirror syncs. They are listed before they are created, so a new
-    /// application is fenced at about the time that it is granted access.
+    /// The ACLs on topics that the mirror syncs.
     synced: BTreeSet<AclRule>,
 }
 
@@ -164,7 +163,10 @@ impl<'k> Keeper<'k> {
             .retain(|rule| duties.contains_key(&rule.resource_name));
         let mut outcome = Ok(());
         if !duties.is_empty() {
-            outcome = self.update(&duties).await;
+            outcome = match self.update(&duties).await {
+                Ok(incomplete) => incomplete.map_or(Ok(()), |cause| Err(AclError::Round(cause))),
+                Err(error) => Err(error),
+            };
         }
         blocker.map_or(outcome, |reason| Err(AclError::failed(reason)))
     }
@@ -183,7 +185,8 @@ impl<'k> Keeper<'k> {
         }
     }
 
-    async fn update(&mut self, duties: &Duties) -> Result<(), AclError> {
+    /// Returns why the fence is incomplete even now, if it is.
+    pub(super) async fn update(&mut self, duties: &Duties) -> Result<Option<RoundError>, AclError> {
         // A failover needs the lock, so it is taken only if there is something to change, and only
         // after the requests that can wait for the source, which may be down.
         let mut survey = self.surveyor.survey(duties).await?;
@@ -199,9 +202,7 @@ impl<'k> Keeper<'k> {
             survey = self.surveyor.survey(duties).await?;
             self.apply(&mut survey, standbys).await?;
         }
-        survey
-            .incomplete
-            .map_or(Ok(()), |error| Err(AclError::Round(error)))
+        Ok(survey.incomplete)
     }
 
     /// An older process at the other site would sync the read fence to the active cluster.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! 1. One job, in the process that coordinates the mirror, creates all three and keeps them up to
-//!    date.
+//!    date. The ACL sync extends them to a new principal before it grants that principal access.
 //! 2. A deny ACL is listed in the state topic before it is created, and only a listed one is
 //!    removed. One that the mirror also syncs belongs to the ACL sync.
 //! 3. When a topic is stopped, `sync::topics` removes its fences, which needs only this cluster. It
@@ -22,17 +22,20 @@ mod standby;
 mod standbys;
 mod survey;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+use truemirror_domain::access::acls::{AclRule, ResourceType};
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::desired::TopicSet;
-use truemirror_domain::topics::fence::FenceKind;
+use truemirror_domain::topics::fence::{Duty, FenceKind};
 
 use self::keeper::Keeper;
 pub use self::standby::{Settings, StandbyFences};
+use crate::access::acl_error::AclError;
 use crate::jobs::periodic::{Pause, Periodic, repeat};
 
 /// The least time between two rounds.
@@ -47,6 +50,41 @@ pub async fn run(fences: Arc<StandbyFences>) {
         keepers: Vec::new(),
     };
     repeat(&fences.context, job).await;
+}
+
+impl StandbyFences {
+    /// Denies the principals to which these ACLs are about to grant access. A client may already be
+    /// retrying on the standby, and would get in between its allow and its deny ACL.
+    #[truemirror_host::boxed]
+    pub(crate) async fn extend_to(&self, mut rules: BTreeSet<AclRule>) -> Result<(), AclError> {
+        rules.retain(|rule| rule.resource_type == ResourceType::Topic);
+        let has_topic_acls = !rules.is_empty();
+        self.announced.send_replace(rules);
+        if !has_topic_acls {
+            return Ok(());
+        }
+
+        let (_, records) = self
+            .context
+            .states
+            .records_here(&self.context.mirror)
+            .await?;
+        let extend = async |kind| {
+            let mut duties = self.duties(kind, &records);
+            duties.retain(|_, duty| *duty == Duty::Enforce);
+            if duties.is_empty() {
+                return Ok(());
+            }
+
+            // Where no deny ACL can fence a topic, the job says so, and waiting would not help.
+            Keeper::new(self, kind).update(&duties).await.map(drop)
+        };
+
+        // The read fence cannot change while the other site has no process, which must not keep
+        // applications without their ACLs. A read of the standby harms no record.
+        extend(FenceKind::Read).await.ok();
+        extend(FenceKind::Write).await
+    }
 }
 
 struct FenceJob<'j> {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tokio::sync::{RwLock, RwLockWriteGuard};
+use tokio::sync::{RwLock, RwLockWriteGuard, watch};
 use tracing::info;
 use truemirror_config::NamePatterns;
 use truemirror_domain::access::acls::AclRule;
@@ -43,6 +43,8 @@ pub struct StandbyFences {
     /// Held exclusively from listing denials until the last one is created. So no listed ACL can be
     /// created after its removal. Removals share the lock, so that they do not wait for each other.
     lock: RwLock<()>,
+    /// The ACLs that the sync is about to create. Their principals are fenced already.
+    pub(super) announced: watch::Sender<BTreeSet<AclRule>>,
 }
 
 impl StandbyFences {
@@ -52,6 +54,7 @@ impl StandbyFences {
             context,
             settings,
             lock: RwLock::new(()),
+            announced: watch::Sender::default(),
         }
     }
 

@@ -98,7 +98,8 @@ impl<'s> Surveyor<'s> {
         listing: &Listing,
         existing: &BTreeSet<AclRule>,
     ) -> Result<(BTreeSet<AclRule>, Vec<Arc<str>>), AclError> {
-        let acls = ClusterAcls::new(existing | &listing.synced);
+        let announced = self.fences.announced.borrow().clone();
+        let acls = ClusterAcls::new(existing | &listing.synced).with(announced);
         let own_principal = self.context.destination.tools().own_principal();
         let other_principal = self.context.source.tools().own_principal();
         let settings = &self.fences.settings;
