@@ -9,15 +9,13 @@ use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use truemirror_config::{Config, are_known_to_differ};
-use truemirror_coordinator::{Handle, MirrorWork, PendingFinalSyncs, ReadModel};
+use truemirror_coordinator::{Handle, MirrorWork, ReadModel};
 use truemirror_domain::address::Address;
 use truemirror_domain::error_chain::chain;
-use truemirror_domain::reasons::Reason;
-use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::status::{
-    GroupStatus, HeldTopic, MemberStatus, MirrorStatus, PartitionStatus, RecordedMirror,
-    RecordedPartition, Status, TopicError,
+    GroupStatus, HeldTopic, MemberStatus, MirrorStatus, RecordedMirror, RecordedPartition, Status,
+    TopicError,
 };
 
 use truemirror_domain::types::BrokerId;
@@ -315,11 +313,7 @@ impl View {
         let name = &mirror.configured.name;
         let mut status = MirrorStatus::clone(&mirror.status.borrow());
 
-        status.elsewhere = partitions_elsewhere(model, name, &status.partitions);
-        delay_stops(&mut status, &model.last_rounds(name));
-        if self.states.coordinates(name) {
-            add_unreplaced_topics(&mut status, model, name);
-        }
+        self.show_partitions(name, &mut status);
         status.pair = self.states.pairing(name).map(|pairing| pairing.status());
         status.jobs = mirror.context.jobs.view();
         status.switch = model.switch(name).and_then(|switch| switch.words());
@@ -327,6 +321,38 @@ impl View {
         status.group_repeats = mirror.context.jobs.repeats();
         status.stop_estimate_seconds = Some(mirror.forecaster.failover_time().silent.as_secs_f64());
         status
+    }
+
+    /// Divides the partitions of a mirror into those that this process reports, and the others.
+    fn show_partitions(&self, mirror: &Arc<str>, status: &mut MirrorStatus) {
+        let model = self.states.model();
+
+        // No process owns the partitions of a recreated topic that waits for an operator, so the
+        // mirror's coordinator reports them.
+        let mut unreplaced = BTreeSet::new();
+        if self.states.coordinates(mirror) {
+            unreplaced = model.unreplaced_partitions(mirror);
+        }
+        for name in unreplaced.iter().filter(|name| name.partition == 0) {
+            status.topic_errors.push(TopicError {
+                topic: Arc::clone(&name.topic),
+                reason: model.replacement_reason(mirror, &name.topic),
+            });
+        }
+
+        let owned = std::mem::take(&mut status.partitions);
+        for (name, shown) in model.shown_partitions(mirror, owned) {
+            if shown.is_owned || unreplaced.contains(&name) {
+                status.partitions.push(shown.status);
+            } else {
+                status.elsewhere.push(RecordedPartition {
+                    topic: name.topic,
+                    partition: name.partition,
+                    state: shown.status.state,
+                    reason: shown.status.reason,
+                });
+            }
+        }
     }
 }
 
@@ -498,80 +524,6 @@ fn show_late_writes(metrics: &Metrics, model: &ReadModel) {
             gauges.with_label_values(&labels).set(writes.records);
         }
     }
-}
-
-/// Shows the recreated topics that wait for an operator as FAILED. No process owns their
-/// partitions, so the mirror's coordinator reports them.
-fn add_unreplaced_topics(status: &mut MirrorStatus, model: &ReadModel, mirror: &Arc<str>) {
-    for name in model.unreplaced_partitions(mirror) {
-        let reason = model.replacement_reason(mirror, &name.topic);
-        if name.partition == 0 {
-            status.topic_errors.push(TopicError {
-                topic: Arc::clone(&name.topic),
-                reason: reason.clone(),
-            });
-        }
-        status.partitions.push(PartitionStatus {
-            reason: Some(Arc::new(reason)),
-            permanent: true,
-            ..PartitionStatus::new(name.topic, name.partition, PartitionState::Failed)
-        });
-    }
-}
-
-/// Shows partitions as STOPPING until the final consumer offsets of their groups are synced.
-fn delay_stops(mirror: &mut MirrorStatus, rounds: &PendingFinalSyncs) {
-    let delay = |topic: &Arc<str>,
-                 partition,
-                 state: &mut PartitionState,
-                 reason: &mut Option<Arc<Reason>>| {
-        if rounds.delays(topic, partition, *state) {
-            *state = PartitionState::Stopping;
-            *reason = Some(Reason::without_code(rounds.reason(topic)).into());
-        }
-    };
-
-    for own in &mut mirror.partitions {
-        delay(&own.topic, own.partition, &mut own.state, &mut own.reason);
-    }
-    for other in &mut mirror.elsewhere {
-        delay(
-            &other.topic,
-            other.partition,
-            &mut other.state,
-            &mut other.reason,
-        );
-    }
-}
-
-/// Returns the partitions of a mirror that the state topic lists and that are not among `own`, the
-/// partitions that this process replicates.
-fn partitions_elsewhere(
-    model: &ReadModel,
-    mirror: &Arc<str>,
-    own: &[PartitionStatus],
-) -> Vec<RecordedPartition> {
-    let own: BTreeSet<(&str, i32)> = own
-        .iter()
-        .map(|status| (&*status.topic, status.partition))
-        .collect();
-    let topics = model.topics(mirror);
-
-    let recorded = model.partitions_of(mirror).into_iter();
-    recorded
-        .map(|(key, value)| (key.partition, value))
-        .filter(|(key, _)| !own.contains(&(&*key.topic, key.partition)))
-        .map(|(key, value)| {
-            let topic = topics.get(&key.topic);
-            let state = value.shown_state();
-            RecordedPartition {
-                state: topic.map_or(state, |topic| topic.shown(state)),
-                reason: value.reason,
-                topic: key.topic,
-                partition: key.partition,
-            }
-        })
-        .collect()
 }
 
 #[cfg(test)]

@@ -1,21 +1,17 @@
 //! Builds the response to DescribeClusterMirrors (KIP-1279), from which `truemirror describe` shows
-//! the state of every partition. It combines what the state topic records with the live status of
-//! the partitions that this process owns. It sends no requests.
+//! the state of every partition. It converts the result of `ReadModel::shown_partitions`, and sends
+//! no requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use truemirror_coordinator::PendingFinalSyncs;
+use truemirror_coordinator::ShownPartition;
 use truemirror_coordinator::messages::refused;
-use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::Refusal;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
-use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
-use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, TopicValue};
-use truemirror_domain::status::{JobStatus, MirrorStatus, PartitionStatus};
-use truemirror_domain::topics::read_only::LIFTING;
-use truemirror_domain::types::TopicPartition;
+use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
+use truemirror_domain::status::{JobStatus, MirrorStatus};
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribedMirror, DescribedMirrorJob, DescribedMirrorPartition,
     DescribedMirrorTopic, HeldConfig, LastMirrorEpochPartition, LastMirrorEpochResult,
@@ -23,12 +19,6 @@ use truemirror_wire::mirror_rpc::{
 use truemirror_wire::switch_record::SwitchFields;
 
 use super::mirror_service::MirrorService;
-
-/// The reason shown for a new source topic that was not mirrored yet when a stop was requested, and
-/// is mirrored first.
-const ADDING: &str = "mirroring this new source topic before stopping it";
-
-type PartitionsByTopic = BTreeMap<Arc<str>, Vec<DescribedMirrorPartition>>;
 
 impl MirrorService {
     pub(super) fn describe(&self, request: &DescribeClusterMirrorsRequest) -> Vec<DescribedMirror> {
@@ -129,24 +119,13 @@ impl MirrorService {
     /// Describes one mirror. `status` is absent if this process does not run the mirror.
     fn describe_mirror(&self, name: Arc<str>, status: Option<&MirrorStatus>) -> DescribedMirror {
         let model = self.states.model();
-        let last_rounds = model.last_rounds(&name);
         let records = model.topics(&name);
 
-        let partitions = self.describe_partitions(&name, status, &records, &last_rounds);
-        let mut partitions_by_topic = group_by_topic(partitions);
-        add_stopping_topics(&mut partitions_by_topic, &records);
-
-        for (topic, note) in model.unmirrored(&name) {
-            match note.cause {
-                UnmirroredCause::Recreated => {
-                    let partition = self.describe_recreated_topic(&name, &topic);
-                    partitions_by_topic.insert(topic, vec![partition]);
-                }
-                UnmirroredCause::Deleted | UnmirroredCause::Deselected => {
-                    partitions_by_topic.remove(&topic);
-                }
-                UnmirroredCause::Finished => {}
-            }
+        let owned = status.map(|status| status.partitions.clone());
+        let mut partitions_by_topic: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (partition, shown) in model.shown_partitions(&name, owned.unwrap_or_default()) {
+            let partitions = partitions_by_topic.entry(partition.topic).or_default();
+            partitions.push(describe_partition(shown, &self.sidecar));
         }
 
         let topics =
@@ -180,91 +159,6 @@ impl MirrorService {
             mirror_name: name,
             ..DescribedMirror::default()
         }
-    }
-
-    /// Describes the partitions of a mirror that the state topic records, or that this process
-    /// owns.
-    fn describe_partitions(
-        &self,
-        mirror: &Arc<str>,
-        status: Option<&MirrorStatus>,
-        records: &BTreeMap<Arc<str>, TopicValue>,
-        last_rounds: &PendingFinalSyncs,
-    ) -> BTreeMap<TopicPartition, DescribedMirrorPartition> {
-        let mut partitions = BTreeMap::new();
-        for (key, value) in self.states.model().partitions_of(mirror) {
-            let topic = records.get(&key.partition.topic);
-            let described = describe_recorded_partition(&key, &value, topic, last_rounds);
-            partitions.insert(key.partition, described);
-        }
-
-        // For a partition that this process owns, the live status is newer than the state record.
-        for owned in status.iter().flat_map(|status| &status.partitions) {
-            let key = TopicPartition::of(&owned.topic, owned.partition);
-            let state_epoch = partitions.get(&key).map_or(-1, |known| known.state_epoch);
-            let described = describe_owned_partition(owned, state_epoch, &self.sidecar);
-            partitions.insert(key, described);
-        }
-        partitions
-    }
-
-    /// Describes a topic that was recreated on the source. Partition 0, which every topic has,
-    /// represents it.
-    fn describe_recreated_topic(
-        &self,
-        mirror: &Arc<str>,
-        topic: &Arc<str>,
-    ) -> DescribedMirrorPartition {
-        let model = self.states.model();
-        let awaits_operator = model.replacement(mirror, topic).awaits_operator();
-        let state = if awaits_operator {
-            PartitionState::Failed
-        } else {
-            PartitionState::LogTruncation
-        };
-
-        DescribedMirrorPartition {
-            partition_index: 0,
-            state_value: state.name().into(),
-            retry_attempt: if awaits_operator { -1 } else { 0 },
-            reason: Some(model.replacement_reason(mirror, topic).into()),
-            state_epoch: -1,
-            ..DescribedMirrorPartition::default()
-        }
-    }
-}
-
-fn group_by_topic(
-    partitions: BTreeMap<TopicPartition, DescribedMirrorPartition>,
-) -> PartitionsByTopic {
-    let mut topics = PartitionsByTopic::new();
-    for (key, partition) in partitions {
-        topics.entry(key.topic).or_default().push(partition);
-    }
-    topics
-}
-
-/// Adds a placeholder for each topic whose stop is still in progress and that has no partition in
-/// the state topic. The placeholder is partition 0, which every topic has. Without it the topic
-/// would be missing, and the stop would look complete.
-fn add_stopping_topics(topics: &mut PartitionsByTopic, records: &BTreeMap<Arc<str>, TopicValue>) {
-    for (topic, record) in records {
-        let is_fenced =
-            record.desired == DesiredState::Stopped && !record.write_fences.denied.is_empty();
-        let reason = match record.stop_adds {
-            Some(_) => ADDING,
-            None if is_fenced => LIFTING,
-            None => continue,
-        };
-        topics.entry(Arc::clone(topic)).or_insert_with(|| {
-            vec![DescribedMirrorPartition {
-                partition_index: 0,
-                state_value: PartitionState::Stopping.name().into(),
-                reason: Some(Reason::without_code(reason).into()),
-                state_epoch: -1,
-                ..DescribedMirrorPartition::default()
-            }]
-        });
     }
 }
 
@@ -338,45 +232,9 @@ fn describe_job(status: &JobStatus) -> DescribedMirrorJob {
     }
 }
 
-/// Describes a partition from the state topic alone.
-fn describe_recorded_partition(
-    key: &MirrorPartition,
-    value: &PartitionValue,
-    topic: Option<&TopicValue>,
-    last_rounds: &PendingFinalSyncs,
-) -> DescribedMirrorPartition {
-    let partition_state = value.shown_state();
-    let mut shown_state = topic.map_or(partition_state, |topic| topic.shown(partition_state));
-    let mut wait_reason = (shown_state != partition_state).then_some(LIFTING);
-    if last_rounds.delays(&key.partition.topic, key.partition.partition, shown_state) {
-        shown_state = PartitionState::Stopping;
-        wait_reason = Some(last_rounds.reason(&key.partition.topic));
-    }
-
-    DescribedMirrorPartition {
-        partition_index: key.partition.partition,
-        state_value: shown_state.name().into(),
-        retry_attempt: value.retry_attempt,
-        reason: wait_reason
-            .map(|facts| Reason::without_code(facts).into())
-            .or_else(|| value.reason.clone())
-            .or_else(|| {
-                value
-                    .data_loss
-                    .reason(&key.mirror, &key.partition.topic)
-                    .map(Arc::new)
-            }),
-        state_epoch: value.state_epoch,
-        ..DescribedMirrorPartition::default()
-    }
-}
-
-/// Describes a partition that this process owns, with its current offsets and lag.
-fn describe_owned_partition(
-    status: &PartitionStatus,
-    state_epoch: i32,
-    sidecar: &Arc<str>,
-) -> DescribedMirrorPartition {
+/// Describes a partition. One that this process owns has its current offsets and lag.
+fn describe_partition(shown: ShownPartition, sidecar: &Arc<str>) -> DescribedMirrorPartition {
+    let status = shown.status;
     let millis = |seconds: Option<f64>| {
         seconds
             .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
@@ -393,13 +251,13 @@ fn describe_owned_partition(
         lag: status.known_lag().unwrap_or(-1),
         state_value: status.state.name().into(),
         retry_attempt: if status.permanent { -1 } else { attempt },
-        reason: status.reason.clone(),
+        reason: status.reason,
         lag_ms: millis(status.lag_seconds),
         undecided_records: status.undecided_records.unwrap_or(-1),
         source_log_start_offset: status.source_log_start_offset.unwrap_or(-1),
         next_retry_ms: millis(status.next_retry_seconds),
-        sidecar: Some(Arc::clone(sidecar)),
-        state_epoch,
+        sidecar: shown.is_owned.then(|| Arc::clone(sidecar)),
+        state_epoch: shown.state_epoch.unwrap_or(-1),
         verified_share: status.verified.map_or(-1, |verified| verified.share),
         verified_offset: status.verified.map_or(-1, |verified| verified.offset),
         last_verified_ms: millis(status.verified.map(|verified| verified.seconds)),

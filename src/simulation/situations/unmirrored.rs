@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use serde_json::Value;
 use tokio::time::sleep;
 use truemirror_domain::topics::write_fence::denial;
 use truemirror_domain::types::TopicPartition;
@@ -332,6 +333,29 @@ fn a_recreated_topic_is_replaced_and_its_old_records_expire() {
         outlive_keep_deleted(stage).await;
         assert!(rescued(stage).is_empty());
         assert!(!stage.has_finding(WEST, "no-longer-mirrored").await);
+    });
+}
+
+#[test]
+fn describe_and_status_show_every_partition_of_a_recreated_topic_as_failed() {
+    play(async |stage| {
+        start_mirror(stage, "").await;
+        delete(&stage.east, "orders");
+        create(&stage.east, "orders", 1, 20);
+        stage.settle().await;
+
+        let described = stage.run(INTO_WEST, "describe --json").await.stdout;
+        let rows: Vec<Value> = serde_json::from_str(&described).unwrap();
+        let failed: Vec<_> = rows
+            .iter()
+            .filter(|row| row["state"] == "FAILED")
+            .map(|row| format!("{}-{}", row["topic"].as_str().unwrap(), row["partition"]))
+            .collect();
+        assert_eq!(failed, ["orders-0", "orders-1"], "{described}");
+
+        let status = stage.run(INTO_WEST, "status --json").await.stdout;
+        let status: Value = serde_json::from_str(&status).unwrap();
+        assert_eq!(status["mirrors"][0]["partitions"]["by_state"]["FAILED"], 2);
     });
 }
 
