@@ -315,8 +315,11 @@ impl MirrorBuilder<'_> {
             state_topic: config.state.topic.as_str().into(),
             takeover,
         };
-        let forecaster =
-            Forecaster::new(lister.clone(), self.copied_groups(), mirror.fetch.max_wait);
+        let forecaster = Forecaster::new(
+            lister.context.clone(),
+            self.copied_groups(),
+            mirror.fetch.max_wait,
+        );
         let others = OtherProcesses {
             own_id: Arc::clone(&self.process.sidecar_id),
             group: self.process.group.clone(),

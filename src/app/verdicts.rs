@@ -213,7 +213,9 @@ impl View {
             Depth::Findings => timeout(limit / 4, mirror.owners.observe())
                 .await
                 .unwrap_or_default(),
-            Depth::Lag | Depth::Switch | Depth::Finish => mirror.owners.observe().await,
+            Depth::Lag | Depth::Records | Depth::Switch | Depth::Finish => {
+                mirror.owners.observe().await
+            }
         };
         let runs_jobs = self.states.coordinates(&mirror.configured.name);
         let measured = Measured {

@@ -10,20 +10,23 @@ use futures::{StreamExt, stream};
 use tokio::time::{Instant, timeout, timeout_at};
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::failback::snapshot::Direction;
+use truemirror_domain::failover::forecast::Uncopied;
+use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::failover::result::SourceTail;
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::failover::{Ending, FailoverNote, StoppedPartition};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::types::TopicPartition;
-use truemirror_inventory::logs::{SourceOffsets, read_copies, read_originals};
+use truemirror_inventory::logs::{Copies, Originals, SourceOffsets, read_copies, read_originals};
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_kafka::records::isolation::IsolationLevel;
 use truemirror_kafka::records::log::Log;
-use truemirror_readiness::loss::{READ_AT_ONCE, TailRead};
+use truemirror_readiness::loss::{Effort, LossMeter, READ_AT_ONCE, TailRead};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_wire::error_code::ErrorCode;
 
-use crate::forecast::count_missing;
+use crate::forecast;
 
 /// The timeout for each response from the source, and for the owners' reports. It is short because
 /// the operator is waiting for the result.
@@ -108,7 +111,7 @@ impl LeftRecords<'_> {
 
         let mut counts = BTreeMap::new();
         if let Ok(Ok(listing)) = listing {
-            counts = count_missing(context, &listing, &copies, &originals, COUNTING_TIMEOUT).await;
+            counts = count_missing(context, &listing, &copies, &originals).await;
         }
 
         // A conflict means that each cluster was made active without knowledge of the other. An
@@ -199,7 +202,6 @@ impl LeftRecords<'_> {
         let read = TailRead {
             log,
             range: start.min(source.high_watermark)..source.high_watermark,
-            last_stable: source.last_stable,
             ends_at: if has_pair {
                 is_of_truemirror
             } else {
@@ -254,4 +256,33 @@ async fn count_committed(log: &Log, start: i64, end: i64) -> Option<i64> {
         records = records.saturating_add(batch.records.len().try_into().ok()?);
     }
     Some(records)
+}
+
+/// Counts the records that only the source has, by reading them for a limited time.
+/// `copies` and `originals` are the start and end offsets on the destination and on the source.
+async fn count_missing(
+    context: &MirrorContext,
+    destination_listing: &Metadata,
+    copies: &Copies,
+    originals: &Originals,
+) -> BTreeMap<TopicPartition, Uncopied> {
+    // `Effort::Count` compares the records themselves. So it needs neither the reverse mirror's
+    // stored state (`pair_states`) nor the reports of the processes that mirror the partitions
+    // (`observations`).
+    let meter = LossMeter {
+        mirror: &context.mirror,
+        states: context.states.model(),
+        pair_states: None,
+        clusters: BySide {
+            source: &context.source,
+            destination: &context.destination,
+        },
+        destination_listing,
+        has_process: true,
+        observations: &Observations::new(),
+        effort: Effort::Count,
+        response_timeout: forecast::RESPONSE_TIMEOUT,
+        reading_timeout: COUNTING_TIMEOUT,
+    };
+    meter.measure(copies, originals).await
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
-/// How much an inspection reads from the clusters. Each depth includes the earlier ones.
+/// How much an inspection reads from the clusters. Each depth includes the earlier ones, except
+/// that only `Records` counts records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Depth {
     /// Only the names of the mirrors and clusters, which needs no request.
@@ -17,6 +18,8 @@ pub enum Depth {
     Findings,
     /// The end offsets of all logs, to estimate what a failover would lose.
     Lag,
+    /// Instead of that estimate, a count of the missing records. This is used before a failover.
+    Records,
     /// Also the offsets of all groups that this site's mirror selects. This is used before a
     /// switch.
     Switch,
@@ -33,6 +36,7 @@ impl Depth {
             1 => Self::Contact,
             2 => Self::Findings,
             3 => Self::Lag,
+            5 => Self::Records,
             _ => Self::Switch,
         }
     }
@@ -44,6 +48,7 @@ impl Depth {
             Self::Findings => 2,
             Self::Lag => 3,
             Self::Switch | Self::Finish => 4,
+            Self::Records => 5,
         };
         DescribeReadinessRequest {
             mirror_names: mirror.map(Arc::from).into_iter().collect(),

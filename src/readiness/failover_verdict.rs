@@ -3,9 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use truemirror_domain::failover::loss::Unknown;
 use truemirror_domain::reasons::Code;
 
 use crate::move_notes::{deleted_topics_note, rescue_topics_note};
+use crate::topic_losses::TopicLosses;
 use crate::verdict::{ClusterState, Finding, Report};
 
 /// Whether the cluster that a failover moves away from can be reached.
@@ -41,12 +43,8 @@ pub struct FailoverVerdict {
     /// The selected topics whose clients may use the source, whether or not they have been
     /// mirrored.
     pub topics: BTreeSet<String>,
-    /// The topics with partitions that are not being mirrored yet.
-    pub incomplete: BTreeSet<String>,
-    /// The topics whose oldest records are missing on the destination.
-    pub starting_late: BTreeSet<String>,
-    /// The topics whose logs could not be read, so their oldest records may be missing too.
-    pub unchecked: BTreeSet<String>,
+    /// The loss of the selected topics.
+    pub topic_losses: TopicLosses,
     /// The topics that are no longer mirrored. A failover moves the copy of one that it names, even
     /// if the destination is active for all other topics.
     pub unmirrored: BTreeSet<String>,
@@ -79,6 +77,8 @@ impl FailoverVerdict {
             .flat_map(|finding| finding.topics.clone())
             .collect();
         let stands_by = own.is_some_and(|own| own.pair.is_some() && own.stands_by());
+        let is_stopped = own.is_some_and(|own| own.pair.is_none() && own.stands_by());
+        let reported = own.and_then(|own| own.topic_losses.clone());
         let other_site = own
             .filter(|own| own.pair.is_some() && own.topics.is_empty())
             .filter(|own| own.source.answers == Some(false))
@@ -107,20 +107,19 @@ impl FailoverVerdict {
         topics.extend(uncertainties().flat_map(|uncertainty| uncertainty.topics.clone()));
         topics.retain(|topic| is_selected(topic));
 
-        let failed_reads = findings.iter().filter(|finding| {
-            finding.blocks_switch() && (finding.is(Code::NotChecked) || finding.is(Code::NoLeader))
-        });
-        let unchecked = failed_reads.flat_map(|read| read.topics.clone()).collect();
+        let is_reported = reported.is_some();
+        let mut topic_losses = reported.unwrap_or_default();
+        topic_losses.select(&is_selected, &is_named);
+        if !is_reported {
+            topic_losses.add_unknown(&topics, Unknown::Unreported);
+        } else if is_stopped && topic_losses.is_empty() && uncertainty.is_none() {
+            // A repeated failover of a one-way mirror moves no topic, whatever the source has.
+            topic_losses = TopicLosses::NONE;
+        }
 
         findings.retain(Finding::is_warning_of_failover);
-        let topics_with = |code| {
-            let losses = findings.iter().filter(|loss| loss.is(code));
-            losses.flat_map(|loss| loss.topics.clone()).collect()
-        };
         Self {
-            incomplete: topics_with(Code::NotCopied),
-            starting_late: topics_with(Code::StandbyStartsLate),
-            unchecked,
+            topic_losses,
             unmirrored,
             is_settled: stands_by && contact == SourceContact::Reachable && topics.is_empty(),
             contact,

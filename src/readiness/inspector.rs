@@ -212,6 +212,6 @@ impl Inspector {
             let (survey, details) = self.reader(facts, time_limit).for_verdict().await;
             inspections.push(inspect(&facts.with(&details), &survey));
         }
-        conclude(inspections, &situation.unread)
+        conclude(inspections, situation.depth, &situation.unread)
     }
 }

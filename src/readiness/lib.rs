@@ -42,6 +42,7 @@ mod move_notes;
 mod read;
 mod rules;
 mod selected;
+mod topic_losses;
 mod verdict;
 
 pub use self::depth::Depth;
@@ -53,6 +54,7 @@ pub use self::rules::sites::processes::{
 };
 pub use self::rules::topics::slow_partitions::growing_lag;
 pub use self::selected::SwitchVerdict;
+pub use self::topic_losses::TopicLosses;
 pub use self::verdict::{
     ClusterState, CommandKind, Finding, LastCommand, LossReport, PartitionCounts, Process, Report,
     Severity, Verdict,

@@ -6,11 +6,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use truemirror_domain::comparison::ClusterComparison;
+use truemirror_domain::failover::forecast::Uncopied;
 use truemirror_domain::failover::loss::{Loss, UNNAMED_CLUSTERS, Unknown};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::rules::{InFailover, LossEffect, Rules};
 use truemirror_domain::side::BySide;
+use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::tools::Grantee;
+
+use crate::depth::Depth;
+use crate::topic_losses::TopicLosses;
 
 /// The effect of a finding on a switch. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -305,6 +310,12 @@ pub struct Verdict {
     pub lag: Option<i64>,
     /// The loss of a failover if the source died now. `None` if it was not asked for.
     pub loss: Option<LossReport>,
+    /// The same loss by topic, in the reports that `failover` requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic_losses: Option<TopicLosses>,
+    /// The counted partitions at [`Depth::Records`]. Not part of the JSON.
+    #[serde(skip)]
+    pub uncopied: BTreeMap<TopicPartition, Uncopied>,
     /// The age of the synced consumer offsets, which is how much work a failover would repeat. Only
     /// the process that syncs them knows it.
     pub commit_age_seconds: Option<f64>,
@@ -342,7 +353,18 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    pub(crate) fn set_loss(&mut self, loss: Loss) {
+    /// The total needs the offsets of all logs. The list of topics can be long, so it is left out of
+    /// the reports that `status` and the status page request.
+    pub(crate) fn report_losses(&mut self, losses: TopicLosses, depth: Depth) {
+        if depth >= Depth::Lag {
+            self.set_loss(losses.total());
+        }
+        if matches!(depth, Depth::Findings | Depth::Records) {
+            self.topic_losses = Some(losses);
+        }
+    }
+
+    fn set_loss(&mut self, loss: Loss) {
         let clusters = BySide {
             source: self.source.name.as_str(),
             destination: self.destination.name.as_str(),

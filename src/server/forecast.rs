@@ -1,13 +1,16 @@
-//! Provides the forecast of a failover's loss in a DescribeClusterMirrors response. The mirror
-//! computes the forecast; this file converts it to the wire format.
+//! Provides the forecast of a failover in a DescribeClusterMirrors response: a readiness report that
+//! counts the missing records, and what consumer groups would reprocess.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use truemirror_domain::failover::forecast::{Forecast, Repeat, UncommittedTransaction, Uncopied};
+use truemirror_domain::failover::forecast::{Repeat, UncommittedTransaction, Uncopied};
 use truemirror_domain::types::TopicPartition;
+use truemirror_failover::forecast::RESPONSE_TIMEOUT;
+use truemirror_readiness::Depth;
 use truemirror_wire::mirror_rpc::{
-    ForecastGroup, ForecastPartition, ForecastTransaction, MirrorForecast,
+    DescribeReadinessRequest, ForecastGroup, ForecastPartition, ForecastTransaction, MirrorForecast,
 };
 
 use super::mirror_service::MirrorService;
@@ -18,57 +21,63 @@ impl MirrorService {
         &self,
         mirrors: impl Iterator<Item = &Arc<str>>,
     ) -> Vec<MirrorForecast> {
-        let pending = mirrors.filter_map(|mirror| {
-            let forecaster = self.running(mirror)?.forecaster;
-            Some(async move {
-                describe_forecast(Arc::clone(mirror), Box::pin(forecaster.forecast()).await)
-            })
-        });
-        join_all(pending).await
+        let forecasts = join_all(mirrors.map(|mirror| self.forecast(mirror))).await;
+        forecasts.into_iter().flatten().collect()
+    }
+
+    async fn forecast(&self, mirror: &Arc<str>) -> Option<MirrorForecast> {
+        let forecaster = self.running(mirror)?.forecaster;
+
+        // The report of another process would not have the partitions.
+        let request = DescribeReadinessRequest {
+            is_forwarded: true,
+            ..Depth::Records.request(Some(mirror), RESPONSE_TIMEOUT)
+        };
+        let (report, repeats) = tokio::join!(self.process.report(request), forecaster.repeats());
+        let verdict = report.mirrors.iter().find(|own| *own.mirror == **mirror)?;
+
+        let (groups, groups_unknown) = match repeats {
+            Ok(groups) => (groups, None),
+            Err(reason) => (Vec::new(), Some(reason.into())),
+        };
+        Some(MirrorForecast {
+            mirror_name: Arc::clone(mirror),
+            partitions: describe_partitions(&verdict.uncopied),
+            groups: groups.into_iter().map(describe_repeat).collect(),
+            groups_unknown,
+            long_poll_ms: i64::try_from(forecaster.long_poll().as_millis()).unwrap_or(i64::MAX),
+            report: serde_json::to_vec(&report).unwrap_or_default().into(),
+        })
     }
 }
 
-fn describe_forecast(mirror_name: Arc<str>, forecast: Forecast) -> MirrorForecast {
-    let (groups, groups_unknown) = match forecast.groups {
-        Ok(groups) => (groups, None),
-        Err(reason) => (Vec::new(), Some(reason.into())),
-    };
-
-    // If one partition's loss has no upper bound, the response cannot express that. Omitting only
-    // its entry would not do, because the command would not notice the omission if the partition is
-    // new. So send no entries at all, which every version of the command treats as an unknown loss.
-    let losses = forecast.partitions.into_iter();
-    let partitions: Option<Vec<_>> = losses
-        .map(|(name, loss)| describe_loss(forecast.at_ms, name, loss))
+/// If one partition's loss has no upper bound, the response cannot express that. Omitting only its
+/// entry would not do, because a client would not notice the omission if the partition is new. So
+/// there are no entries at all then, which means that the counts are unknown.
+fn describe_partitions(partitions: &BTreeMap<TopicPartition, Uncopied>) -> Vec<ForecastPartition> {
+    let described: Option<Vec<_>> = partitions
+        .iter()
+        .map(|(name, loss)| describe_loss(name, loss))
         .collect();
-
-    MirrorForecast {
-        mirror_name,
-        partitions: partitions.unwrap_or_default(),
-        groups: groups.into_iter().map(describe_repeat).collect(),
-        groups_unknown,
-        long_poll_ms: i64::try_from(forecast.long_poll.as_millis()).unwrap_or(i64::MAX),
-    }
+    described.unwrap_or_default()
 }
 
 /// `None` if the loss has no upper bound.
-fn describe_loss(at_ms: i64, name: TopicPartition, loss: Uncopied) -> Option<ForecastPartition> {
-    let transaction = |open: UncommittedTransaction| ForecastTransaction {
+fn describe_loss(name: &TopicPartition, loss: &Uncopied) -> Option<ForecastPartition> {
+    let transaction = |open: &UncommittedTransaction| ForecastTransaction {
         producer_id: open.producer_id,
         start_offset: open.start_offset,
         records: open.records.unwrap_or(-1),
     };
+    let open = loss.open.as_ref();
+
     Some(ForecastPartition {
-        topic_name: name.topic,
+        topic_name: Arc::clone(&name.topic),
         partition_index: name.partition,
         least_records: loss.records.least,
         most_records: loss.records.most?,
-        waiting_ms: loss
-            .waiting_since_ms
-            .map_or(-1, |since_ms| at_ms.saturating_sub(since_ms).max(0)),
-        transactions: loss
-            .open
-            .map(|open| open.into_iter().map(transaction).collect()),
+        transactions: open.map(|open| open.iter().map(transaction).collect()),
+        ..ForecastPartition::default()
     })
 }
 
@@ -82,8 +91,6 @@ fn describe_repeat(repeat: Repeat) -> ForecastGroup {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use truemirror_domain::failover::forecast::Count;
 
     use super::*;
@@ -99,14 +106,8 @@ mod tests {
                 };
                 (TopicPartition::new("orders", index), loss)
             });
-            let forecast = Forecast {
-                at_ms: 0,
-                partitions: partitions.collect(),
-                groups: Ok(Vec::new()),
-                long_poll: Duration::ZERO,
-            };
 
-            let described = describe_forecast("east".into(), forecast).partitions;
+            let described = describe_partitions(&partitions.collect());
 
             let bounds: Vec<_> = described.iter().map(|loss| loss.most_records).collect();
             assert_eq!(bounds, expected);

@@ -9,22 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::failover::source_liveness::{PROBE_TIMEOUT, SILENT};
-use crate::types::{ProducerId, TopicPartition};
-
-/// The forecast for one mirror.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Forecast {
-    /// When it was made, in milliseconds since 1970.
-    pub at_ms: i64,
-    /// The unmirrored records of each partition that has not been switched or failed over. A
-    /// partition whose logs could not be read has no entry, unless it is so new that it has no
-    /// stored state: then its entry has no upper bound.
-    pub partitions: BTreeMap<TopicPartition, Uncopied>,
-    /// The consumer groups that would read records again, or why they are unknown.
-    pub groups: Result<Vec<Repeat>, String>,
-    /// How long a broker of the source may hold back the response to a fetch.
-    pub long_poll: Duration,
-}
+use crate::types::ProducerId;
 
 /// The estimated time until all mirrored topics are writable, if the source dies just as a failover
 /// starts and the destination is healthy. Silence before the failover shortens it.
@@ -59,9 +44,6 @@ pub struct Uncopied {
     /// Records that consumers of the source see, or will see when the open transactions before them
     /// end.
     pub records: Count,
-    /// Timestamp of the oldest of them that an open transaction holds back, in milliseconds since
-    /// 1970.
-    pub waiting_since_ms: Option<i64>,
     /// The open transactions; `None` if unknown. Their own records are not part of `records`:
     /// nobody has committed them.
     pub open: Option<Vec<UncommittedTransaction>>,
@@ -173,16 +155,14 @@ pub struct Batch {
     pub aborts: Option<bool>,
     /// The number of its unmirrored records; 0 for control batches.
     pub records: i64,
-    /// Offset and timestamp of the first of these records.
-    pub first: Option<(i64, i64)>,
+    /// The offset of the first of these records.
+    pub first_offset: Option<i64>,
 }
 
 /// Counts the unmirrored records, from the end of the copy to the source's high watermark.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Tail {
-    last_stable_offset: i64,
     records: i64,
-    waiting_since_ms: Option<i64>,
     undecided: BTreeMap<ProducerId, PendingTransaction>,
 }
 
@@ -191,35 +171,24 @@ pub struct Tail {
 struct PendingTransaction {
     records: i64,
     start_offset: i64,
-    first_timestamp_ms: i64,
 }
 
 impl Tail {
-    /// Starts at the end of the copy. `last_stable_offset` is the source's.
-    pub fn new(last_stable_offset: i64) -> Self {
-        Self {
-            last_stable_offset,
-            records: 0,
-            waiting_since_ms: None,
-            undecided: BTreeMap::new(),
-        }
-    }
-
     /// Takes the next batch.
     pub fn see(&mut self, batch: &Batch) {
         if let Some(aborts) = batch.aborts {
             let ended = self.undecided.remove(&batch.producer_id);
             if !aborts && let Some(ended) = ended {
-                self.count(ended.records, ended.start_offset, ended.first_timestamp_ms);
+                self.count(ended.records);
             }
             return;
         }
 
-        let Some((offset, timestamp_ms)) = batch.first else {
+        let Some(offset) = batch.first_offset else {
             return;
         };
         if !batch.transactional {
-            return self.count(batch.records, offset, timestamp_ms);
+            return self.count(batch.records);
         }
 
         let transaction = self
@@ -228,17 +197,12 @@ impl Tail {
             .or_insert(PendingTransaction {
                 records: 0,
                 start_offset: offset,
-                first_timestamp_ms: timestamp_ms,
             });
         transaction.records = transaction.records.saturating_add(batch.records);
     }
 
-    fn count(&mut self, records: i64, offset: i64, timestamp_ms: i64) {
+    fn count(&mut self, records: i64) {
         self.records = self.records.saturating_add(records);
-        if offset >= self.last_stable_offset && timestamp_ms >= 0 {
-            let oldest_ms = self.waiting_since_ms.unwrap_or(timestamp_ms);
-            self.waiting_since_ms = Some(oldest_ms.min(timestamp_ms));
-        }
     }
 
     /// Returns the result once all batches up to the high watermark were seen. Transactions without
@@ -257,7 +221,6 @@ impl Tail {
 
         Uncopied {
             records: Count::exactly(self.records),
-            waiting_since_ms: self.waiting_since_ms,
             open: Some(transactions),
         }
     }
@@ -273,7 +236,7 @@ mod tests {
             transactional,
             aborts: None,
             records,
-            first: Some((offset, 1_000 + offset)),
+            first_offset: Some(offset),
         }
     }
 
@@ -283,13 +246,13 @@ mod tests {
             transactional: true,
             aborts: Some(aborts),
             records: 0,
-            first: None,
+            first_offset: None,
         }
     }
 
     #[test]
     fn the_loss_excludes_aborted_records_and_lists_open_transactions_separately() {
-        let mut tail = Tail::new(30);
+        let mut tail = Tail::default();
         for batch in [
             // This transaction began before the end of the copy, so only its remaining records are
             // missing.
@@ -311,7 +274,6 @@ mod tests {
         }
         let loss = tail.end();
         assert_eq!(loss.records, Count::exactly(5 + 9 + 7 + 3));
-        assert_eq!(loss.waiting_since_ms, Some(1_032));
         let open = UncommittedTransaction {
             producer_id: ProducerId(3),
             start_offset: 30,

@@ -53,7 +53,7 @@ use self::unmatched::Overlap;
 pub const READ_AT_ONCE: usize = 8;
 
 /// If a partition was caught up this recently, the process that mirrors it has checked the copy
-/// against the source's current leader. The copy is then trusted even if the logs cannot be
+/// against the source's current leader. An estimate then trusts the copy even if the logs cannot be
 /// compared.
 const FRESH_OBSERVATION: Duration = Duration::from_secs(5);
 
@@ -277,7 +277,6 @@ impl LossMeter<'_> {
         let read = TailRead {
             log: self.logs_of(pair).source,
             range: pair.tail.clone(),
-            last_stable: pair.source.last_stable,
             ends_at: |_| false,
         };
         let mut uncopied = Box::pin(read.count(deadline)).await.uncopied;
@@ -336,7 +335,8 @@ impl LossMeter<'_> {
             .observations
             .get(&pair.partition)
             .and_then(|seen| seen.age);
-        let is_watched = pair.state.state == PartitionState::Mirroring
+        let is_watched = self.effort == Effort::Estimate
+            && pair.state.state == PartitionState::Mirroring
             && age.is_some_and(|age| age <= FRESH_OBSERVATION);
         if is_confirmed || is_watched {
             Count::exactly(0)

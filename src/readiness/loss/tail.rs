@@ -20,8 +20,6 @@ const COUNTED_OFFSETS: i64 = 100_000;
 pub struct TailRead {
     pub log: Log,
     pub range: Range<i64>,
-    /// The source's last stable offset.
-    pub last_stable: i64,
     /// Counting stops before the first batch of a producer for which this returns true.
     pub ends_at: fn(ProducerId) -> bool,
 }
@@ -39,7 +37,7 @@ impl TailRead {
     /// read so far are the lower bound, the number of offsets is the upper bound, and the open
     /// transactions are unknown.
     pub async fn count(&self, deadline: Instant) -> CountedTail {
-        let mut tail = Tail::new(self.last_stable);
+        let mut tail = Tail::default();
         let reading = timeout_at(deadline, self.read(&mut tail)).await;
         let uncopied = tail.end();
 
@@ -57,7 +55,6 @@ impl TailRead {
             uncopied: Uncopied {
                 records,
                 open: None,
-                ..uncopied
             },
             end_offset: self.range.end,
         }
@@ -89,13 +86,12 @@ impl TailRead {
                 return Some(batch.base_offset.max(start));
             }
 
-            let first_record = batch.records.first();
             tail.see(&Batch {
                 producer_id: batch.producer_id,
                 transactional: batch.transactional,
                 aborts: batch.aborts,
                 records: i64::try_from(batch.records.len()).unwrap_or(i64::MAX),
-                first: first_record.map(|record| (record.offset, record.timestamp)),
+                first_offset: batch.records.first().map(|record| record.offset),
             });
         }
     }

@@ -50,6 +50,9 @@ use crate::rules::wanted::{wanted_configs, wanted_deletions, wanted_rescue_topic
 /// polls every few seconds.
 const READING_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The most time for counting the missing records of all partitions.
+const COUNTING_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Reads the details for one mirror of either site. "Source" and "destination" are that mirror's.
 pub(crate) struct DetailReader<'r> {
     /// The basic facts, without any details.
@@ -349,6 +352,12 @@ impl<'r> DetailReader<'r> {
         };
 
         let time_limit = self.readers.source.time_limit;
+        let (effort, reading_timeout) = if facts.situation.depth == Depth::Records && facts.is_local
+        {
+            (Effort::Count, COUNTING_TIMEOUT)
+        } else {
+            (Effort::Estimate, READING_TIMEOUT.min(time_limit))
+        };
         let meter = LossMeter {
             mirror: facts.mirror,
             states: &self.live_states.destination,
@@ -357,13 +366,14 @@ impl<'r> DetailReader<'r> {
             destination_listing,
             has_process: processes(facts).is_some_and(|processes| !processes.is_empty()),
             observations: &facts.measured.observations,
-            effort: Effort::Estimate,
+            effort,
             response_timeout: time_limit,
-            reading_timeout: READING_TIMEOUT.min(time_limit),
+            reading_timeout,
         };
 
+        let at_risk: BTreeSet<_> = survey.at_risk().collect();
         let mut originals = details.originals.known().clone();
-        originals.retain(|name, _| survey.moving.contains(&name.topic));
+        originals.retain(|name, _| at_risk.contains(&name.topic));
         meter.measure(details.copies.known(), &originals).await
     }
 }

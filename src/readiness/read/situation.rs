@@ -120,7 +120,9 @@ impl Connections {
             let topics = match depth {
                 Depth::Names => return readers[side].unasked(&self.names[side]),
                 Depth::Contact => Topics::Named(self.recorded_rescue_topics(setup, side)),
-                Depth::Findings | Depth::Lag | Depth::Switch | Depth::Finish => Topics::All,
+                Depth::Findings | Depth::Lag | Depth::Records | Depth::Switch | Depth::Finish => {
+                    Topics::All
+                }
             };
             let facts = readers[side].facts(&self.names[side], topics, group).await;
             let contacts = self.contacts.as_ref();

@@ -1,11 +1,13 @@
 //! The last step of a readiness check. These rules need the verdicts of both mirrors of a pair, or
 //! apply to both.
 
-use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::failover::loss::Unknown;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::Side;
 
 use super::mirror::Inspection;
+use super::topics::failover_loss::allow_for;
+use crate::depth::Depth;
 use crate::verdict::{Finding, Severity, Verdict};
 
 const REMEDY: &str = "wait. If this persists, run this on the truemirror host: truemirror check";
@@ -13,20 +15,31 @@ const REMEDY: &str = "wait. If this persists, run this on the truemirror host: t
 /// Completes the verdicts of a pair. If it is uncertain in which direction a topic is mirrored, the
 /// potential data loss is unknown for both mirrors, although only one verdict has the finding.
 /// `unread` has the clusters whose state topic was not read to its end.
-pub(crate) fn conclude(inspections: Vec<Inspection>, unread: &[Side]) -> Vec<Verdict> {
-    let mut findings = inspections.iter().flat_map(|one| &one.verdict.findings);
-    let uncertainty = if !unread.is_empty() {
-        Loss::unknown(Unknown::StatesUnread)
-    } else if findings.any(Finding::leaves_topics_out) {
-        Loss::unknown(Unknown::TopicsLeftOut)
-    } else {
-        Loss::NONE
-    };
+pub(crate) fn conclude(
+    inspections: Vec<Inspection>,
+    depth: Depth,
+    unread: &[Side],
+) -> Vec<Verdict> {
+    let findings = inspections.iter().flat_map(|one| &one.verdict.findings);
+    let left_out: Vec<_> = findings
+        .filter(|finding| finding.leaves_topics_out())
+        .cloned()
+        .collect();
 
     let mut verdicts = Vec::new();
-    for Inspection { mut verdict, loss } in inspections {
-        if let Some(loss) = loss {
-            verdict.set_loss([loss, uncertainty].into_iter().sum());
+    for Inspection {
+        mut verdict,
+        losses,
+    } in inspections
+    {
+        if let Some(mut losses) = losses {
+            for finding in &left_out {
+                allow_for(finding, &mut losses);
+            }
+            if !unread.is_empty() {
+                losses.add_unnamed(Unknown::StatesUnread);
+            }
+            verdict.report_losses(losses, depth);
         }
         add_unread_states(&mut verdict, unread);
         verdicts.push(verdict);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::comparison::ClusterComparison;
-use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::failover::loss::Unknown;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::Side;
@@ -42,7 +42,7 @@ use super::standby::foreign_writes::foreign_write_findings;
 use super::standby::standby_start::standby_start_findings;
 use super::topics::TopicSurvey;
 use super::topics::excluded_topics::excluded_topic_findings;
-use super::topics::failover_loss::failover_loss;
+use super::topics::failover_loss::{failover_loss, uncopied_partitions};
 use super::topics::initial_sync::{copied_offsets, initial_sync_finding};
 use super::topics::late_start::late_start_finding;
 use super::topics::partition_counts::count_partitions;
@@ -55,14 +55,15 @@ use super::unmirrored::undo::suspended_limit_findings;
 use super::unmirrored::written_copies::{written_on_active_cluster, written_on_destination};
 use crate::depth::Depth;
 use crate::facts::mirror::MirrorFacts;
+use crate::topic_losses::TopicLosses;
 use crate::verdict::Severity::Wait;
 use crate::verdict::{ClusterState, Finding, Verdict};
 
 /// A verdict before the rules that concern both mirrors of a pair are applied.
 pub(crate) struct Inspection {
     pub(crate) verdict: Verdict,
-    /// The potential data loss; `None` if the `Depth` of the check does not include it.
-    pub(crate) loss: Option<Loss>,
+    /// `None` if the verdict has no findings.
+    pub(crate) losses: Option<TopicLosses>,
 }
 
 /// False if the `Depth` of the check does not include findings, or if `truemirror finish` has ended
@@ -113,7 +114,7 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
     if !has_findings(facts) {
         return Inspection {
             verdict,
-            loss: None,
+            losses: None,
         };
     }
 
@@ -144,15 +145,13 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
     }
     findings.extend(unchecked.into_findings(&findings));
 
-    let loss = match unjudged {
-        _ if facts.situation.depth < Depth::Lag => None,
-        Some(cause) => Some(Loss::unknown(cause)),
-        None => {
-            verdict.copied = copied_offsets(facts, &survey.moving).ok();
-            verdict.partitions = count_partitions(facts, survey);
-            Some(failover_loss(facts, &survey.moving, &findings))
-        }
-    };
+    if unjudged.is_none() && facts.situation.depth >= Depth::Lag {
+        verdict.copied = copied_offsets(facts, &survey.moving).ok();
+        verdict.partitions = count_partitions(facts, survey);
+    }
+    if facts.situation.depth == Depth::Records {
+        verdict.uncopied = uncopied_partitions(facts, survey);
+    }
 
     replace_futile_waits(&mut findings);
     findings.retain(|finding| {
@@ -163,7 +162,9 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
         verdict.deleted_topics = deleted_topics(facts);
     }
     verdict.findings.extend(findings);
-    Inspection { verdict, loss }
+
+    let losses = Some(failover_loss(facts, survey, &verdict.findings));
+    Inspection { verdict, losses }
 }
 
 fn cluster_state(

@@ -80,7 +80,7 @@ pub(crate) fn needs_all_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) ->
 /// Returns the topics whose log offsets are needed on one cluster. Call it after the groups are
 /// read, because the result depends on them.
 pub(crate) fn wanted_logs(facts: &MirrorFacts<'_>, survey: &TopicSurvey, side: Side) -> TopicNames {
-    let mut topics = compared_logs(facts, &survey.moving);
+    let mut topics = compared_logs(facts, survey);
     topics.extend(
         late_groups(facts)
             .into_iter()
@@ -98,11 +98,11 @@ pub(crate) fn wanted_logs(facts: &MirrorFacts<'_>, survey: &TopicSurvey, side: S
     topics
 }
 
-/// Returns the `moving` topics whose logs are compared. That is all of them if the potential data
-/// loss is requested, and otherwise only those that may differ.
-fn compared_logs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> TopicNames {
+/// Returns the topics whose logs are compared: all that a failover would affect if the potential
+/// data loss is requested, and otherwise only the moving topics that may differ.
+fn compared_logs(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> TopicNames {
     if facts.situation.depth >= Depth::Lag {
-        return moving.clone();
+        return survey.at_risk().cloned().collect();
     }
 
     let mut suspects = facts.states.noted_topics(NoteKind::FirstEnds, facts.mirror);
@@ -119,7 +119,7 @@ fn compared_logs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> TopicNames {
 
     let may_differ =
         |topic: &&Arc<str>| suspects.contains(*topic) || facts.may_have_been_writable(topic);
-    moving.iter().filter(may_differ).cloned().collect()
+    survey.moving.iter().filter(may_differ).cloned().collect()
 }
 
 pub(crate) fn wanted_configs(

@@ -187,10 +187,6 @@ impl DescribeCopiesResponse {
         }
     }
 
-    pub fn refresh_interval(&self) -> Option<Duration> {
-        age_from_millis(self.refresh_interval_ms)
-    }
-
     pub fn into_observations(self) -> Observations {
         let partitions = self.partitions.into_iter().map(|copy| {
             let observation = Observation {

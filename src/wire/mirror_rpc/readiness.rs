@@ -20,6 +20,7 @@ wire_struct! {
         mirror_names: Vec<Arc<str>> [0..],
         /// How much the report includes. 0: only names and active topics. 1: also whether the
         /// clusters are reachable. 2: also the problems found. 3: also the lag.
+        /// 4: also all groups. 5: like 3, but the missing records are counted.
         depth: i8 [0..],
         /// A cluster that takes longer than this counts as unreachable.
         timeout_ms: i32 [0..],

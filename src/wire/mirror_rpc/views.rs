@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::types::{BrokerId, ProducerId, TopicId};
 
@@ -322,6 +323,8 @@ wire_struct! {
         /// `mirror.fetch.max_wait` in milliseconds, or -1. A failover waits this much longer for a
         /// dead source, because a healthy source may also take this long to answer a Fetch.
         0 => long_poll_ms: i64 [0..] = -1,
+        /// A readiness report in JSON, with the loss of each topic.
+        1 => report: Bytes [0..],
     }
 }
 
@@ -336,8 +339,7 @@ wire_struct! {
         least_records: i64 [0..],
         /// The upper bound of the number of records.
         most_records: i64 [0..],
-        /// The age in milliseconds of the oldest of them that an open transaction holds back, or
-        /// -1.
+        /// Unused, and always -1.
         waiting_ms: i64 [0..] = -1,
         /// The open transactions, or null if they are not known.
         transactions: Option<Vec<ForecastTransaction>> [0..],

@@ -794,7 +794,7 @@ fn describe_cluster_mirrors_matches_its_golden_bytes() {
                     without_offset: 1,
                 }],
                 groups_unknown: None,
-                long_poll_ms: -1,
+                ..MirrorForecast::default()
             }],
             ..DescribeClusterMirrorsResponse::default()
         },

@@ -160,7 +160,7 @@ struct MergedTopic {
 
 /// Merges responses: keeps the most complete partition, the latest topic, and the errors of every
 /// response.
-pub(crate) fn merge(responses: Vec<Vec<DescribedMirror>>) -> Vec<DescribedMirror> {
+fn merge(responses: Vec<Vec<DescribedMirror>>) -> Vec<DescribedMirror> {
     let mut mirrors: BTreeMap<Arc<str>, MergedMirror> = BTreeMap::new();
     for mut mirror in responses.into_iter().flatten() {
         let topics = std::mem::take(&mut mirror.topics);

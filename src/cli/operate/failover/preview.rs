@@ -1,4 +1,4 @@
-//! The read-only first half of `truemirror failover`: estimates the data loss, checks it against
+//! The read-only first half of `truemirror failover`: requests the data loss, checks it against
 //! `--max-loss` and `--max-lag`, and asks the operator for confirmation. `fail_over` then sends the
 //! request that makes the topics writable.
 
@@ -9,11 +9,10 @@ use std::time::Duration;
 use tokio::time::timeout;
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
-use truemirror_readiness::Finding;
-use truemirror_readiness::{FailoverVerdict, SourceContact};
+use truemirror_readiness::{FailoverVerdict, Finding, SourceContact, TopicLosses};
 use truemirror_wire::mirror_rpc::DescribedMirror;
 
-use super::forecast::{self, Forecast, ForecastScope, Losses, halted};
+use super::forecast::{CountedPartitions, Forecast, ForecastScope, halted};
 use super::question::FailoverPrompt;
 use crate::operate::arguments::FailoverFlags;
 use crate::operate::change::TopicCommand;
@@ -43,7 +42,7 @@ pub(crate) struct Preview<'p> {
     command: &'p TopicCommand<'p>,
     flags: &'p FailoverFlags,
     verdict: &'p FailoverVerdict,
-    /// The loss forecast, or why the loss is unknown.
+    /// The loss forecast, or why there is none.
     forecast: Result<Forecast, String>,
 }
 
@@ -54,8 +53,7 @@ impl<'p> Preview<'p> {
         verdict: &'p FailoverVerdict,
     ) -> Self {
         let fetch = async |extent| {
-            let fetching =
-                forecast::fetch(command.server, command.mirror, &command.selection, extent);
+            let fetching = Forecast::request(command, verdict, extent);
             Box::pin(fetching).await.map_err(|error| error.first_line())
         };
 
@@ -63,7 +61,7 @@ impl<'p> Preview<'p> {
         let forecast = if is_hurried {
             let extent = match verdict.contact {
                 SourceContact::Reachable => ForecastScope::Records,
-                _ => ForecastScope::Ages,
+                _ => ForecastScope::States,
             };
             let fetched = timeout(QUICK_FORECAST_TIMEOUT, fetch(extent)).await;
             fetched.unwrap_or_else(|_| Err("--yes does not wait for it".to_owned()))
@@ -189,15 +187,19 @@ impl<'p> Preview<'p> {
         self.contact() == SourceContact::Reachable && !is_replaced
     }
 
-    fn losses(&self) -> Option<Losses<'_>> {
-        let forecast = self.forecast.as_ref().ok()?;
-        Some(forecast.losses(&self.command.selection, self.verdict))
+    fn losses(&self) -> &TopicLosses {
+        let counted = self.forecast.as_ref().map(|forecast| &forecast.losses);
+        counted.unwrap_or(&self.verdict.topic_losses)
     }
 
     /// Whether the source is reachable. The forecast takes precedence, because it waits longer for
     /// a slow source than the readiness check does.
     fn contact(&self) -> SourceContact {
-        if self.forecast.as_ref().is_ok_and(Forecast::is_listed) {
+        if self
+            .forecast
+            .as_ref()
+            .is_ok_and(|forecast| forecast.is_listed)
+        {
             SourceContact::Reachable
         } else {
             self.verdict.contact
@@ -214,7 +216,12 @@ impl<'p> Preview<'p> {
         for stopped in self.forecast.iter().flat_map(Forecast::stopped_topics) {
             topics.remove(stopped);
         }
-        topics.extend(self.losses().iter().flat_map(Losses::topics).cloned());
+        topics.extend(
+            self.forecast
+                .iter()
+                .flat_map(Forecast::moving_topics)
+                .cloned(),
+        );
 
         // Right after a switch in the opposite direction, this mirror's state still shows the
         // topics as no longer mirrored, although they are active on its source again. So take the
@@ -228,12 +235,12 @@ impl<'p> Preview<'p> {
     /// Warnings about records that the failover loses even if the source is reachable.
     fn warnings(&self, described: Option<&DescribedMirror>) -> Vec<String> {
         let source = self.command.clusters.names().source;
-        let lines = if let Some(losses) = self.losses() {
-            losses.left_out(source)
+        let lines = if let Ok(forecast) = &self.forecast {
+            forecast.left_out(source)
         } else {
             let mut topics: Vec<_> = described.iter().flat_map(|mirror| &mirror.topics).collect();
             topics.retain(|topic| self.command.selection.contains(&topic.topic_name));
-            halted(&topics, None, source)
+            halted(&topics, &CountedPartitions::new(), source)
         };
         lines
             .iter()
@@ -242,15 +249,11 @@ impl<'p> Preview<'p> {
     }
 
     fn question(&self, topics: &[Arc<str>], described: Option<&DescribedMirror>) -> String {
-        let unknown = Loss::unknown(Unknown::Unreported);
-        let counted = self.losses().map_or(unknown, |losses| losses.total());
         // If the source has not responded, an empty forecast proves nothing.
-        let is_unproven = counted == Loss::NONE && self.contact() != SourceContact::Reachable;
-        let loss = if is_unproven {
-            [counted, unknown].into_iter().sum()
-        } else {
-            counted
-        };
+        let mut loss = self.losses().total();
+        if loss == Loss::NONE && self.contact() != SourceContact::Reachable {
+            loss = Loss::unknown(Unknown::Unreported);
+        }
 
         let warnings = self.warnings(described);
         let question = FailoverPrompt {
@@ -260,9 +263,7 @@ impl<'p> Preview<'p> {
             contact: self.contact(),
             abandons_source: self.flags.abandon_source,
             is_switch_refused: self.verdict.losses.iter().any(Finding::stalls_switch),
-            has_unmirrored_topics: self
-                .losses()
-                .is_some_and(|losses| losses.has_unmirrored_topics()),
+            has_unmirrored_topics: !self.losses().unmirrored.is_empty(),
             loss,
             warnings: self.verdict.losses.len() + warnings.len(),
         };
@@ -270,18 +271,20 @@ impl<'p> Preview<'p> {
     }
 
     fn show_forecast(&self) -> Result<(), OperateError> {
-        if let Err(reason) = &self.forecast {
-            // If standard error is closed, the exit code still reports the result.
-            eprint(&format!(
-                "cannot estimate the potential data loss: {reason}\n"
-            ))
-            .ok();
+        match &self.forecast {
+            Ok(forecast) => {
+                let text = forecast.text(self.command.clusters.names(), self.contact());
+                self.command.output.say(&text)
+            }
+            Err(reason) => {
+                // If standard error is closed, the exit code still reports the result.
+                eprint(&format!(
+                    "cannot estimate the potential data loss: {reason}\n"
+                ))
+                .ok();
+                Ok(())
+            }
         }
-        let names = self.command.clusters.names();
-        let text = self
-            .losses()
-            .map(|losses| losses.text(names, self.contact()));
-        self.command.output.say(&text.unwrap_or_default())
     }
 
     /// Fails if the loss exceeds `--max-loss` or `--max-lag`. An unknown loss exceeds every limit.
@@ -291,9 +294,15 @@ impl<'p> Preview<'p> {
             return Ok(());
         }
 
-        let losses = self
-            .losses()
-            .ok_or_else(|| OperateError::AboveLimit("the loss is unknown".to_owned()))?;
-        losses.check_limits(limits)
+        let Ok(forecast) = &self.forecast else {
+            return Err(OperateError::AboveLimit("the loss is unknown".to_owned()));
+        };
+        let mut exceeded = forecast.exceeded_limits(limits);
+        if exceeded.is_empty() {
+            return Ok(());
+        }
+
+        exceeded.extend(self.verdict.uncertainty.clone());
+        Err(OperateError::AboveLimit(exceeded.join("; ")))
     }
 }

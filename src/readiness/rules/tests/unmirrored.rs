@@ -3,8 +3,12 @@
 //! lists the expected findings as "severity code".
 #![cfg(test)]
 
+use std::time::Duration;
+
 use truemirror_domain::access::authorizer::example_rules;
-use truemirror_domain::failover::loss::Unknown;
+use truemirror_domain::failover::forecast::Count;
+use truemirror_domain::failover::loss::{Loss, Unknown};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::Side::Source;
 use truemirror_domain::state_topic::notes::Note;
@@ -15,8 +19,10 @@ use truemirror_domain::types::TopicId;
 
 use super::scene::{Case, IDS, Scene, assert_cases, status};
 use crate::rules::access::unfenced::unfenced_findings;
-use crate::rules::topics::failover_loss::failover_loss;
+use crate::rules::topics::failover_loss::{allow_for, failover_loss};
 use crate::rules::unmirrored::kept_copies::kept_copy_findings;
+use crate::topic_losses::TopicLosses;
+use crate::verdict::{Finding, Severity};
 
 fn note(scene: &mut Scene, cause: UnmirroredCause, copy: KeptCopy) {
     scene.note(Note::Unmirrored(Unmirrored {
@@ -150,6 +156,37 @@ fn the_loss_is_unknown_until_a_reselected_topic_is_mirrored_again() {
     let mut scene = Scene::healthy();
     note(&mut scene, UnmirroredCause::Deselected, KeptCopy::default());
 
-    let loss = scene.judge(|facts, survey| failover_loss(facts, &survey.moving, &[]));
+    let loss = scene.judge(|facts, survey| failover_loss(facts, survey, &[]).total());
     assert_eq!(loss.why_unknown(), Some(Unknown::TopicsLeftOut));
+}
+
+#[test]
+fn a_finding_removes_the_bounds_of_its_topic_that_it_puts_in_doubt() {
+    let age = Duration::from_secs(2);
+    let cases = [
+        (Code::TopicPaused, Some(5), Some(age)),
+        (Code::NotCopied, Some(5), None),
+        (Code::NotChecked, None, None),
+        (Code::NoLeader, None, None),
+        (Code::StandbyStartsLate, None, None),
+        (Code::Unreplicated, None, None),
+        (Code::TopicHidden, None, None),
+    ];
+    for (code, most_records, time) in cases {
+        let mut losses = TopicLosses::NONE;
+        losses.add(
+            "orders",
+            Loss::new(Count::up_to(5), Some(age), Unknown::NoLeader),
+        );
+
+        let finding = Finding::new(Severity::Wait, code, "", "").about(["orders"]);
+        allow_for(&finding, &mut losses);
+
+        let total = losses.total();
+        assert_eq!(
+            (total.records().most, total.time()),
+            (most_records, time),
+            "{code:?}"
+        );
+    }
 }

@@ -1,86 +1,155 @@
-//! Works out how much data a failover would lose right now, in records and in time, for the
-//! readiness report. It adds up the per-partition counts from `loss`, and marks the result as
-//! unknown wherever a bound cannot be proven.
+//! Works out how much data a failover would lose right now in each topic, in records and in time.
+//! `status`, the dry run, the prompt and the limits of `failover` all use this one result. It adds
+//! up the per-partition counts from `loss`, and is unknown wherever a bound cannot be proven.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_coordinator::TopicSelector;
-use truemirror_domain::failover::forecast::Count;
+use truemirror_domain::failover::forecast::{Count, Uncopied};
 use truemirror_domain::failover::loss::{Loss, Unknown};
 use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicPartition;
-use truemirror_inventory::ClusterFacts;
 use truemirror_inventory::logs::lacks_partition;
 use truemirror_kafka::cluster::PartitionMetadata;
 
 use super::topic_findings::selected_only_there;
-use super::unstarted_partitions;
+use super::{TopicSurvey, unstarted_partitions};
 use crate::facts::mirror::MirrorFacts;
-use crate::facts::situation::TopicNames;
+use crate::rules::mirror::why_not_evaluated;
+use crate::topic_losses::TopicLosses;
 use crate::verdict::Finding;
 
-/// Returns the loss from failing over the `moving` topics. It is unknown if one of the `findings`
-/// shows missing records that the measurement does not cover.
+/// Returns the loss of each topic that a failover of the whole mirror would affect.
 pub(crate) fn failover_loss(
     facts: &MirrorFacts<'_>,
-    moving: &TopicNames,
+    survey: &TopicSurvey,
     findings: &[Finding],
-) -> Loss {
-    let has = |code| findings.iter().any(|finding| finding.is(code));
-    let leaves_topics_out = has(Code::NotMirrored)
-        || has_reselected(facts)
-        || selected_only_there(facts, moving).is_some();
+) -> TopicLosses {
+    let mut losses = TopicLosses::NONE;
+    let unmirrored = facts.states.hidden_topics(facts.mirror).into_iter();
+    losses.unmirrored = unmirrored.map(|topic| topic.to_string()).collect();
 
-    // The measurement covers only the ends of the moving topics' logs. It misses topics that are
-    // not mirrored, and records that the standby is missing at the start of a log.
-    let uncertainties = [
-        leaves_topics_out.then_some(Unknown::TopicsLeftOut),
-        has(Code::StandbyStartsLate).then_some(Unknown::StandbyStartsLate),
-    ];
-    let uncertainties = uncertainties.into_iter().flatten().map(Loss::unknown);
-    uncertainties.chain([measured_loss(facts, moving)]).sum()
+    if let Some(reason) = why_not_measured(facts, survey) {
+        losses.add_unknown(facts.states.unstopped_topics(facts.mirror), reason);
+        losses.add_unnamed(reason);
+        return losses;
+    }
+
+    if facts.source.listing.is_unknown() {
+        add_ages(facts, survey, &mut losses);
+    } else {
+        for topic in survey.at_risk() {
+            losses.add(topic, measured_loss(facts, topic));
+        }
+    }
+
+    // The measurement covers only the ends of the mirrored logs. It misses topics that are not
+    // mirrored, and records that the standby is missing at the start of a log.
+    let only_there = selected_only_there(facts, &survey.moving).map(|finding| finding.topics);
+    losses.add_unknown(only_there.unwrap_or_default(), Unknown::TopicsLeftOut);
+    losses.add_unknown(&survey.recreated, Unknown::TopicsLeftOut);
+    losses.add_unknown(reselected(facts), Unknown::TopicsLeftOut);
+    for finding in findings {
+        allow_for(finding, &mut losses);
+    }
+    losses
+}
+
+/// Removes the bounds that a finding puts in doubt.
+pub(crate) fn allow_for(finding: &Finding, losses: &mut TopicLosses) {
+    if finding.leaves_loss_unknown() {
+        let reason = match Code::from_name(&finding.code) {
+            Some(Code::StandbyStartsLate) => Unknown::StandbyStartsLate,
+            Some(Code::Unreplicated) => Unknown::Unreplicated,
+            _ => Unknown::TopicsLeftOut,
+        };
+        if finding.topics.is_empty() {
+            losses.add_unnamed(reason);
+        }
+        losses.add_unknown(&finding.topics, reason);
+        return;
+    }
+
+    let is_failed_read =
+        finding.blocks_switch() && (finding.is(Code::NotChecked) || finding.is(Code::NoLeader));
+    for topic in &finding.topics {
+        let Some(loss) = losses.get_mut(topic) else {
+            continue;
+        };
+
+        if finding.is(Code::NotCopied) {
+            // The time may be that of a copy which has just been deleted.
+            *loss = loss.without_time();
+        } else if is_failed_read && loss.records().most.is_some() {
+            // The failed read may be the one that compares the log start offsets.
+            losses.add_unknown([topic], Unknown::NotChecked);
+        }
+    }
+}
+
+/// Returns the measured partitions. A partition that no process mirrors yet has an entry even if it
+/// could not be measured, because nothing else would show that it exists.
+pub(crate) fn uncopied_partitions(
+    facts: &MirrorFacts<'_>,
+    survey: &TopicSurvey,
+) -> BTreeMap<TopicPartition, Uncopied> {
+    let mut partitions = facts.details.uncopied.clone();
+    let listed = survey
+        .at_risk()
+        .flat_map(|topic| facts.source.listed_partitions(topic));
+    for new in listed.filter(|name| facts.state_of(name) == PartitionState::Unknown) {
+        partitions.entry(new).or_insert(Uncopied {
+            records: Count::UNKNOWN,
+            open: None,
+        });
+    }
+    partitions
+}
+
+fn why_not_measured(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Option<Unknown> {
+    // For the other site's mirror, only that site's state topic says which topics it must mirror.
+    // Until it is read, the list of topics is not reliable.
+    // The same goes for a mirror without topics, because the other site may have failed over.
+    let lacks_other_site =
+        survey.moving.is_empty() && facts.pair_states.is_some_and(|states| !states.is_loaded());
+    let lacks_states = lacks_other_site || (!facts.is_local && !facts.states.is_loaded());
+
+    let is_unread = lacks_states && !facts.source.listing.is_unknown();
+    why_not_evaluated(facts).or_else(|| is_unread.then_some(Unknown::StatesUnread))
 }
 
 /// The source may have recreated a topic while it was not selected, so its offsets prove nothing
 /// until it is mirrored again.
-fn has_reselected(facts: &MirrorFacts<'_>) -> bool {
+fn reselected(facts: &MirrorFacts<'_>) -> BTreeSet<Arc<str>> {
     if facts.is_local {
-        return !facts.situation.selector.reselected(facts.states).is_empty();
+        return facts.situation.selector.reselected(facts.states);
     }
 
     let filter = facts
         .pairing
         .and_then(|pairing| pairing.recorded_filter(facts.mirror));
-    filter.is_some_and(|filter| {
+    filter.map_or_else(BTreeSet::new, |filter| {
         let selector = TopicSelector::new(facts.mirror, &filter).with_states(facts.states);
-        !selector.reselected(facts.states).is_empty()
+        selector.reselected(facts.states)
     })
 }
 
-fn measured_loss(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Loss {
-    if facts.source.listing.is_unknown() {
-        return loss_with_unreachable_source(facts, moving);
-    }
-    // For the other site's mirror, only that site's state topic says which topics it must mirror.
-    // Until it is read, the list of topics is not reliable.
-    // The same goes for a mirror without topics, because the other site may have failed over.
-    let lacks_other_site =
-        moving.is_empty() && facts.pair_states.is_some_and(|states| !states.is_loaded());
-    if lacks_other_site || (!facts.is_local && !facts.states.is_loaded()) {
-        return Loss::unknown(Unknown::StatesUnread);
+fn measured_loss(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> Loss {
+    let partitions = facts.source.listed_partitions(topic);
+    if partitions.is_empty() {
+        return Loss::unknown(Unknown::OriginalUnread);
     }
 
-    sum_over(moving, facts.source, Unknown::NoLeader, |partition| {
-        let records = facts
-            .details
-            .uncopied
-            .get(partition)
-            .map_or(Count::UNKNOWN, |uncopied| uncopied.records);
+    let losses = partitions.iter().map(|partition| {
+        let uncopied = facts.details.uncopied.get(partition);
+        let records = uncopied.map_or(Count::UNKNOWN, |uncopied| uncopied.records);
         let age = age_of(facts, partition).filter(|_| !awaits_replica(facts, partition));
         Loss::new(records, age, Unknown::NoLeader)
-    })
+    });
+    losses.sum()
 }
 
 /// The time since the copy was last complete. `None` if that copy has been deleted, which its owner
@@ -102,44 +171,30 @@ fn awaits_replica(facts: &MirrorFacts<'_>, partition: &TopicPartition) -> bool {
     let log = facts.details.originals.known().get(partition);
 
     listed.is_some_and(PartitionMetadata::is_under_replicated)
-        && log.is_some_and(|log| log.log_end > log.high_watermark)
+        && log.is_none_or(|log| log.log_end > log.high_watermark)
 }
 
 /// The records of an unreachable source cannot be counted. But the mirroring processes know how
 /// long ago each partition was last caught up, which bounds the loss in time.
-fn loss_with_unreachable_source(facts: &MirrorFacts<'_>, moving: &BTreeSet<Arc<str>>) -> Loss {
-    // A mirror that has never run does not even know the topics of its source. And nothing bounds
-    // the loss of a partition that was never mirrored.
-    if moving.is_empty() || !unstarted_partitions(facts, moving).is_empty() {
-        return Loss::unknown(Unknown::SourceUnresponsive);
+fn add_ages(facts: &MirrorFacts<'_>, survey: &TopicSurvey, losses: &mut TopicLosses) {
+    const REASON: Unknown = Unknown::SourceUnresponsive;
+
+    let refresh_interval = facts.setup.mirror.metadata_refresh_interval;
+    losses.unlisted_time = Some(refresh_interval);
+    for topic in survey.at_risk() {
+        let copies = facts.destination.listed_partitions(topic);
+        let ages: Option<Vec<_>> = copies.iter().map(|copy| age_of(facts, copy)).collect();
+        let oldest = ages.and_then(|ages| ages.into_iter().max());
+
+        let loss = Loss::new(Count::UNKNOWN, oldest, REASON);
+        losses.add(topic, loss.with_unlisted(refresh_interval));
     }
 
-    let of_copies = sum_over(
-        moving,
-        facts.destination,
-        Unknown::SourceUnresponsive,
-        |partition| {
-            Loss::new(
-                Count::UNKNOWN,
-                age_of(facts, partition),
-                Unknown::SourceUnresponsive,
-            )
-        },
-    );
-    of_copies.with_unlisted(facts.setup.mirror.metadata_refresh_interval)
-}
-
-/// Sums the loss over the partitions that `cluster` has for these topics. It is unknown for a topic
-/// without partitions there.
-fn sum_over(
-    topics: &BTreeSet<Arc<str>>,
-    cluster: &ClusterFacts,
-    reason: Unknown,
-    loss_of: impl Fn(&TopicPartition) -> Loss,
-) -> Loss {
-    let loss_of_topic = |topic| match cluster.listed_partitions(topic).as_slice() {
-        [] => Loss::unknown(reason),
-        partitions => partitions.iter().map(&loss_of).sum(),
-    };
-    topics.iter().map(loss_of_topic).sum()
+    // A mirror that has never run does not even know the topics of its source. And nothing bounds
+    // the loss of a partition that was never mirrored.
+    if survey.moving.is_empty() {
+        losses.add_unnamed(REASON);
+    } else {
+        losses.add_unknown(unstarted_partitions(facts, &survey.moving).keys(), REASON);
+    }
 }

@@ -26,7 +26,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::standing::{Standing, TopicUsage};
 use truemirror_domain::state_topic::differences::{DifferenceKind, Subject};
 use truemirror_domain::state_topic::notes::NoteKind;
-use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::ending::{has_ended, is_kept_copy_gone};
 use truemirror_domain::topics::selection::TopicSelection;
@@ -43,6 +43,8 @@ use crate::facts::situation::TopicNames;
 pub(crate) struct TopicSurvey {
     /// The topics that would move with a switch.
     pub(crate) moving: TopicNames,
+    /// The topics whose mirroring has not ended, for example because a failover is still running.
+    pub(crate) unstopped: TopicNames,
     pub(crate) problems: BTreeMap<UnreadyCause, AffectedTopics>,
     /// The selected topics that the source may be hiding from truemirror.
     pub(crate) hidden: HiddenTopics,
@@ -54,6 +56,11 @@ pub(crate) struct TopicSurvey {
 }
 
 impl TopicSurvey {
+    /// The topics in which a failover can lose records.
+    pub(crate) fn at_risk(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.moving.union(&self.unstopped)
+    }
+
     pub(crate) fn topics_with(&self, fits: impl Fn(&UnreadyCause) -> bool) -> BTreeSet<&Arc<str>> {
         let problems = self.problems.iter().filter(|(cause, _)| fits(cause));
         problems
@@ -152,11 +159,25 @@ pub(crate) fn survey_topics(facts: &MirrorFacts<'_>) -> TopicSurvey {
 
     TopicSurvey {
         moving,
+        unstopped: unstopped_topics(facts),
         problems: problems.by_cause,
         hidden,
         excluded,
         recreated,
     }
+}
+
+fn unstopped_topics(facts: &MirrorFacts<'_>) -> TopicNames {
+    let has_stopped = |topic: &Arc<str>| {
+        let copies = facts.destination.listed_partitions(topic);
+        let mut states = copies.iter().map(|copy| facts.state_of(copy));
+        !copies.is_empty() && states.all(|state| state == PartitionState::Stopped)
+    };
+    let failing_over = facts.states.running_failovers(facts.mirror).into_keys();
+
+    let mut topics = facts.states.unstopped_topics(facts.mirror);
+    topics.extend(failing_over.filter(|topic| !has_stopped(topic)));
+    topics
 }
 
 /// The source's active topics that this mirror of a pair does not select, in sorted order.
