@@ -205,6 +205,8 @@ impl View {
         limit: Duration,
         occasion: Occasion,
     ) -> Vec<Verdict> {
+        // The ages count back from a later moment, so a slow response cannot make a copy look newer.
+        let observed_at_ms = Some((mirror.context.wall_clock_ms)());
         let observations = match depth {
             Depth::Names | Depth::Contact => Observations::new(),
             // The observations come from the processes that replicate the partitions, and a
@@ -220,6 +222,7 @@ impl View {
         let runs_jobs = self.states.coordinates(&mirror.configured.name);
         let measured = Measured {
             observations,
+            observed_at_ms,
             jobs: runs_jobs.then(|| job_reads(mirror)),
             is_periodic_check: occasion == Occasion::PeriodicCheck,
             has_failed_acl_sync: false,

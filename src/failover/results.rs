@@ -19,6 +19,7 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Metadata, Topics};
+use truemirror_readiness::LossReport;
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 
@@ -74,7 +75,7 @@ impl Periodic for ResultJob {
             site = self.context.destination.name(),
             %mirror,
             topics = stops.len(),
-            left_behind = loss.amount(),
+            left_behind = LossReport::from(loss).text,
             "mirroring has stopped for a switch or failover"
         );
         Pause::UntilChange(SPACING, None)

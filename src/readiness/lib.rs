@@ -57,5 +57,5 @@ pub use self::selected::SwitchVerdict;
 pub use self::topic_losses::TopicLosses;
 pub use self::verdict::{
     ClusterState, CommandKind, Finding, LastCommand, LossReport, PartitionCounts, Process, Report,
-    Severity, Verdict,
+    Severity, Verdict, last_complete_copy,
 };

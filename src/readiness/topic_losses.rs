@@ -18,6 +18,8 @@ pub struct TopicLosses {
     /// How much of each time is an allowance for topics and partitions that an unreachable source
     /// may have gained since it was last listed.
     pub unlisted_time: Option<Duration>,
+    /// The moment from which the times count back, in milliseconds since 1970.
+    pub(crate) measured_at_ms: Option<i64>,
 }
 
 /// Without a report, the loss is unknown.
@@ -36,6 +38,7 @@ impl TopicLosses {
         unnamed: ReportedLoss(Loss::NONE),
         unmirrored: BTreeSet::new(),
         unlisted_time: None,
+        measured_at_ms: None,
     };
 
     pub fn add(&mut self, topic: &str, loss: Loss) {
@@ -85,7 +88,8 @@ impl TopicLosses {
 
     pub fn total(&self) -> Loss {
         let of_topics = self.by_topic().map(|(_, loss)| loss);
-        of_topics.chain([self.unnamed.0]).sum()
+        let total: Loss = of_topics.chain([self.unnamed.0]).sum();
+        total.measured_at(self.measured_at_ms)
     }
 }
 

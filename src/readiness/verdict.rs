@@ -15,6 +15,7 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::tools::Grantee;
 
 use crate::depth::Depth;
+use crate::rules::last_command::utc_time;
 use crate::topic_losses::TopicLosses;
 
 /// The effect of a finding on a switch. The worst comes first.
@@ -266,20 +267,34 @@ pub struct LossReport {
     pub most_seconds: Option<f64>,
     /// Why `most_records` is unknown.
     pub unknown: Option<String>,
-    /// All of this as a phrase.
+    /// All of this in words, to end a sentence such as "A failover would lose ...".
     pub text: String,
 }
 
 impl LossReport {
     fn of(loss: Loss, clusters: BySide<&str>) -> Self {
+        let mut phrases = vec![loss.in_words(clusters)];
+        phrases.extend(last_complete_copy(loss, clusters));
+
         Self {
             least_records: loss.records().least,
             most_records: loss.records().most,
             most_seconds: loss.time().map(|time| time.as_secs_f64()),
             unknown: loss.why_unknown().map(|reason| reason.in_words(clusters)),
-            text: loss.in_words(clusters),
+            text: phrases.join("; "),
         }
     }
+}
+
+/// States the time of a loss as a moment, which does not move while an operator thinks. It is rounded
+/// down to the second. `None` if nothing is missing, or if the time is unknown.
+pub fn last_complete_copy(loss: Loss, clusters: BySide<&str>) -> Option<String> {
+    Some(format!(
+        "{} has everything that {} had acknowledged at {}",
+        clusters.destination,
+        clusters.source,
+        utc_time(loss.complete_at_ms()?)
+    ))
 }
 
 impl From<Loss> for LossReport {

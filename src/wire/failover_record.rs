@@ -72,6 +72,8 @@ wire_struct! {
     }
     tagged {
         0 => unconfirmed: UnconfirmedFields [0..],
+        /// When the partition's owner began the stop, in milliseconds since 1970.
+        1 => began_at_ms: i64 [0..] = UNKNOWN,
     }
 }
 
@@ -182,6 +184,7 @@ impl StoppedPartitionFields {
             decided_records: partition.decided_records,
             open_transactions: partition.open_transactions,
             age_ms: age_to_millis(partition.age),
+            began_at_ms: partition.began_at_ms.unwrap_or(UNKNOWN),
             unconfirmed: UnconfirmedFields::of(partition.unconfirmed),
         }
     }
@@ -200,6 +203,7 @@ impl StoppedPartitionFields {
             decided_records: self.decided_records,
             open_transactions: self.open_transactions,
             age: age_from_millis(self.age_ms),
+            began_at_ms: known(self.began_at_ms),
             unconfirmed: self.unconfirmed.offsets(),
         }
     }

@@ -23,6 +23,8 @@ pub struct Loss {
     /// How much to add to `time` for topics and partitions that truemirror has not discovered yet,
     /// whose records can be older.
     unlisted_time: Duration,
+    /// When `time` ends, in milliseconds since 1970; `None` if that is unknown.
+    measured_at_ms: Option<i64>,
     /// Set if and only if `records` has no upper bound.
     unknown: Option<Unknown>,
 }
@@ -56,6 +58,7 @@ impl Loss {
         },
         time: Some(Duration::ZERO),
         unlisted_time: Duration::ZERO,
+        measured_at_ms: None,
         unknown: None,
     };
 
@@ -68,6 +71,7 @@ impl Loss {
                 records,
                 time: age,
                 unlisted_time: Duration::ZERO,
+                measured_at_ms: None,
                 unknown: most.is_none().then_some(reason),
             },
         }
@@ -97,6 +101,18 @@ impl Loss {
         [self, unlisted].into_iter().sum()
     }
 
+    /// Fixes the moment from which the time counts back. An earlier moment is safe, a later one is
+    /// not.
+    pub fn measured_at(self, measured_at_ms: Option<i64>) -> Self {
+        match self.records.most {
+            Some(0) => self,
+            _ => Self {
+                measured_at_ms,
+                ..self
+            },
+        }
+    }
+
     pub const fn records(self) -> Count {
         self.records
     }
@@ -104,6 +120,13 @@ impl Loss {
     /// The upper bound of the time in which the source received the missing records.
     pub fn time(self) -> Option<Duration> {
         Some(self.time?.saturating_add(self.unlisted_time))
+    }
+
+    /// The destination has every record that the source had acknowledged at this time, in
+    /// milliseconds since 1970. Unlike [`Self::time`], it stays the same while the source is down.
+    pub fn complete_at_ms(self) -> Option<i64> {
+        let time_ms = i64::try_from(self.time()?.as_micros().div_ceil(1_000)).ok()?;
+        Some(self.measured_at_ms?.saturating_sub(time_ms).max(0))
     }
 
     pub const fn why_unknown(self) -> Option<Unknown> {
@@ -123,49 +146,39 @@ impl Loss {
         }
     }
 
-    /// A phrase such as "at most 12 records from the last 2 s".
+    /// A phrase such as "at most 12 records".
     pub fn amount(self) -> String {
         let noun = |count| if count == 1 { "record" } else { "records" };
-        let mut words = match (self.records.least, self.records.most) {
-            (_, Some(0)) => return "no records".to_owned(),
+        match (self.records.least, self.records.most) {
+            (_, Some(0)) => "no records".to_owned(),
             (0, Some(most)) => format!("at most {most} {}", noun(most)),
             (least, Some(most)) if least == most => format!("{most} {}", noun(most)),
             (least, Some(most)) => format!("{least} to {most} records"),
             (0, None) => "an unknown number of records".to_owned(),
             (least, None) => format!("at least {least} {}", noun(least)),
-        };
-
-        if let Some(time) = self.time() {
-            words.push_str(&format!(" from the last {}", rounded_up(time)));
         }
-        words
     }
 }
 
 impl Sum for Loss {
     fn sum<I: Iterator<Item = Self>>(losses: I) -> Self {
-        losses.fold(Self::NONE, |sum, loss| Self {
+        // A complete copy has no time that could limit that of the others.
+        let incomplete = losses.filter(|loss| *loss != Self::NONE);
+        let sum = incomplete.reduce(|sum, loss| Self {
             records: [sum.records, loss.records].into_iter().sum(),
             time: sum.time.zip(loss.time).map(|(left, right)| left.max(right)),
             unlisted_time: sum.unlisted_time.max(loss.unlisted_time),
+            // `None` is the least value, so one unknown moment makes that of the sum unknown.
+            measured_at_ms: sum.measured_at_ms.min(loss.measured_at_ms),
             unknown: sum.unknown.into_iter().chain(loss.unknown).min(),
-        })
+        });
+        sum.unwrap_or(Self::NONE)
     }
 }
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.in_words(UNNAMED_CLUSTERS))
-    }
-}
-
-/// Formats a duration, always rounding up.
-fn rounded_up(time: Duration) -> String {
-    let seconds = time.as_millis().div_ceil(1_000).max(1);
-    match seconds {
-        ..600 => format!("{seconds} s"),
-        600..36_000 => format!("{} min", seconds.div_ceil(60)),
-        _ => format!("{} h", seconds.div_ceil(3_600)),
     }
 }
 
@@ -207,25 +220,19 @@ mod tests {
     }
 
     #[test]
-    fn the_loss_message_shows_both_bounds_and_rounds_the_time_up() {
+    fn the_loss_message_shows_both_bounds() {
         for (loss, expected) in [
             (loss(0, Some(0), None), "no records"),
             (loss(1, Some(1), None), "1 record"),
-            (
-                loss(0, Some(40), Some(1_001)),
-                "at most 40 records from the last 2 s",
-            ),
-            (
-                loss(3, Some(40), Some(600_001)),
-                "3 to 40 records from the last 11 min",
-            ),
+            (loss(0, Some(40), Some(1_001)), "at most 40 records"),
+            (loss(3, Some(40), Some(600_001)), "3 to 40 records"),
             (
                 loss(3, None, None),
                 "at least 3 records (the source is unreachable)",
             ),
             (
                 loss(0, None, Some(0)),
-                "an unknown number of records from the last 1 s (the source is unreachable)",
+                "an unknown number of records (the source is unreachable)",
             ),
         ] {
             assert_eq!(loss.to_string(), expected);
@@ -253,10 +260,29 @@ mod tests {
         assert_eq!(silent.time(), Some(Duration::from_secs(32)));
         assert_eq!(
             silent.to_string(),
-            "an unknown number of records from the last 32 s (the source is unreachable)"
+            "an unknown number of records (the source is unreachable)"
         );
         assert_eq!(
             Loss::NONE.with_unlisted(Duration::ZERO).records().most,
+            None
+        );
+    }
+
+    #[test]
+    fn the_time_of_the_last_complete_copy_is_the_earliest_of_a_sum() {
+        let at = |now_ms, age_ms| loss(0, None, Some(age_ms)).measured_at(Some(now_ms));
+        let sum = |losses: [Loss; 2]| losses.into_iter().sum::<Loss>().complete_at_ms();
+
+        assert_eq!(at(50_000, 2_000).complete_at_ms(), Some(48_000));
+        assert_eq!(at(90_000, 42_000).complete_at_ms(), Some(48_000));
+        assert_eq!(sum([at(50_000, 2_000), at(50_000, 9_000)]), Some(41_000));
+        assert_eq!(sum([at(50_000, 2_000), Loss::NONE]), Some(48_000));
+        assert_eq!(sum([at(50_000, 2_000), loss(0, None, Some(1))]), None);
+        assert_eq!(
+            sum([
+                at(50_000, 2_000),
+                loss(0, None, None).measured_at(Some(50_000))
+            ]),
             None
         );
     }

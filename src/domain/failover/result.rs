@@ -12,7 +12,7 @@ use crate::state_topic::state::DesiredState;
 use crate::state_topic::values::TopicValue;
 
 /// The maximum number of partitions in one `FailoverResult`, which is stored as one record of the
-/// state topic. That many fill a quarter of a broker's default batch size limit.
+/// state topic. That many fill a third of a broker's default batch size limit.
 const STORED_PARTITIONS: usize = 4_000;
 
 /// The part of the source's log after the end of the copy, as read at the end of the stop.
@@ -40,6 +40,7 @@ impl StoppedPartition {
             decided_records: 0,
             open_transactions: 0,
             age: None,
+            began_at_ms: None,
             unconfirmed: None,
         }
     }
@@ -143,6 +144,7 @@ impl StoppedPartition {
 
     pub fn loss(&self) -> Loss {
         self.loss_or(Unknown::SourceUnresponsive)
+            .measured_at(self.began_at_ms)
     }
 
     /// Returns the loss of this partition. `unread` is the reason to give if the original's end
@@ -214,7 +216,7 @@ impl FailoverResult {
             .map(|partition| partition.loss_or(unread));
         let of_copies: Loss = losses.chain(omitted).sum();
 
-        match self.source {
+        let loss = match self.source {
             SourceAtEnd::Listed => of_copies,
             SourceAtEnd::Unreachable if !self.partitions.is_empty() => {
                 of_copies.with_unlisted(self.refresh_interval)
@@ -223,7 +225,10 @@ impl FailoverResult {
                 let later_writes = Loss::unknown(Unknown::SourceUnresponsive);
                 [of_copies, later_writes].into_iter().sum()
             }
-        }
+        };
+
+        let beginnings = self.partitions.values().map(|stopped| stopped.began_at_ms);
+        loss.measured_at(beginnings.min().flatten())
     }
 
     pub fn open_transactions(&self) -> i32 {

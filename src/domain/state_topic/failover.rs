@@ -74,6 +74,8 @@ pub struct StoppedPartition {
     pub open_transactions: i32,
     /// How long before the stop the copy last had every offset of the source.
     pub age: Option<Duration>,
+    /// When the partition's owner began the stop, in milliseconds since 1970.
+    pub began_at_ms: Option<i64>,
     /// Offsets at the end of the destination's log that do not count as copied. They were appended
     /// without waiting for the followers, so a leader change may have put records at the wrong
     /// offsets.

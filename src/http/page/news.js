@@ -132,7 +132,7 @@ function lossInWords(verdicts) {
   const sentences = copying.map(({ source, loss }) => {
     const name = copying.length > 1 ? source.name : (nameOf(source) ?? "the source");
     const when = source.answers === false ? `If you failed over${copying.length > 1 ? ` from ${name}` : ""} now` : `If ${name} went down now`;
-    return `${when}, ${loss?.text ?? "an unknown number of records"} would be lost.`;
+    return `${when}, you would lose ${loss?.text ?? "an unknown number of records"}.`;
   });
   return sentences.join(" ");
 }

@@ -11,6 +11,7 @@ use truemirror_domain::append::unconfirmed::UnconfirmedOffsets;
 use truemirror_domain::partition::{GiveUpReason, SourceEnds};
 use truemirror_domain::state_topic::failover::{Ending, StoppedPartition};
 use truemirror_domain::types::TopicPartition;
+use truemirror_host::wall_clock_ms;
 
 /// What log messages show in place of a count that truemirror does not know.
 pub(crate) const UNKNOWN: &str = "unknown";
@@ -32,6 +33,8 @@ pub(super) struct StoppedCopy {
 #[derive(Debug)]
 pub(super) struct StopAccount {
     began_at: Instant,
+    /// The same moment in milliseconds since 1970.
+    began_at_ms: i64,
     /// When the stop began: the time since the destination last had every offset of the source.
     age: Option<Duration>,
     /// Why records were left behind. `None` while the stop copies the last records, and after it
@@ -56,6 +59,7 @@ impl StopAccount {
     pub(super) fn new(age: Option<Duration>, last_ends: Option<SourceEnds>) -> Self {
         Self {
             began_at: Instant::now(),
+            began_at_ms: wall_clock_ms(),
             age,
             give_up_reason: None,
             decided_end: last_ends.map_or(0, |ends| ends.last_stable_offset),
@@ -190,6 +194,7 @@ impl StopAccount {
         };
         let stopped = StoppedPartition {
             open_transactions: self.open_transactions,
+            began_at_ms: Some(self.began_at_ms),
             unconfirmed: copy.unconfirmed,
             ..StoppedPartition::at(copy.end, ending)
         };

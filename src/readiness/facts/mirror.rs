@@ -31,6 +31,7 @@ use super::situation::{Measured, Pair, Setup, Situation};
 /// Used when there are no measurements from a running process, as for the other site's mirror.
 static UNMEASURED: Measured = Measured {
     observations: Observations::new(),
+    observed_at_ms: None,
     jobs: None,
     is_periodic_check: false,
     has_failed_acl_sync: false,

@@ -49,6 +49,8 @@ pub struct Measured {
     /// What the processes that replicate the partitions report. Without it, the potential data loss
     /// can be given in records, but not in seconds.
     pub observations: Observations,
+    /// When the observations were requested, in milliseconds since 1970.
+    pub observed_at_ms: Option<i64>,
     /// What the periodic sync jobs have last read. `None` unless this is the process that
     /// coordinates the mirror, and so runs these jobs.
     pub jobs: Option<JobReads>,

@@ -44,10 +44,7 @@ pub(super) fn masked(output: &str) -> String {
 fn ages_and_durations_are_masked_but_counts_settings_and_unknown_values_are_not() {
     for (output, expected) in [
         ("switched in 3.29 s.", "switched in DURATION."),
-        (
-            "5 records from the last 2 min",
-            "5 records from the last DURATION",
-        ),
+        ("up to 2 min behind", "up to DURATION behind"),
         ("identical (6m 57s ago)", "identical (AGE ago)"),
         ("at 2027-01-15T08:04:00Z", "at TIME"),
         ("t.diverged.20270115T080357Z", "t.diverged.TIME"),

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use truemirror_host::wall_clock_ms;
 
 use super::damage::{offset, set_offset};
 use super::play;
@@ -50,6 +51,54 @@ fn a_switch_fails_while_a_group_coordinator_is_unavailable() {
         stage.east.state().group("billing").has_lost_coordinator = false;
         stage.operate(WEST, "switch --to west --yes").await;
         assert_eq!(offset(&mut stage.west.state()), Some(90));
+    });
+}
+
+/// The second of the day up to which a command's output says that west is complete.
+fn complete_at(output: &str) -> i64 {
+    let words = Vec::from_iter(output.split_whitespace()).join(" ");
+    let (_, rest) = words
+        .split_once("west has everything that east had acknowledged at ")
+        .unwrap_or_else(|| panic!("{output}"));
+
+    let (_, time) = rest.split_once('T').unwrap();
+    let parts = time[..8]
+        .split(':')
+        .map(|part| part.parse::<i64>().unwrap());
+    parts.fold(0, |seconds, part| seconds * 60 + part)
+}
+
+#[test]
+fn the_stated_time_of_a_loss_stays_the_same_while_the_source_is_down() {
+    play(async |stage| {
+        start_pair(stage).await;
+        let died_at = wall_clock_ms() / 1_000 % 86_400;
+        stage.east.kill().await;
+
+        let mut outputs = Vec::new();
+        for command in [
+            "status",
+            "failover --to west --dry-run",
+            "failover --to west --yes",
+            "status",
+        ] {
+            sleep(Duration::from_mins(2)).await;
+            let printed = stage.run(WEST, command).await;
+            outputs.push(printed.stdout);
+            if command.ends_with("--yes") {
+                outputs.push(printed.stderr);
+            }
+        }
+
+        // New topics may have gone unnoticed for `metadata_refresh_interval`, and the last response
+        // for a quiet partition can be 10 s old.
+        let latest = died_at - 30;
+        let first = complete_at(&outputs[0]);
+        assert!((latest - 12..=latest).contains(&first), "{outputs:?}");
+
+        for output in &outputs {
+            assert!(complete_at(output).abs_diff(first) <= 1, "{outputs:?}");
+        }
     });
 }
 

@@ -145,7 +145,8 @@ async fn fail_over(
     east.go_down();
 
     // The source counts as down after 10 s, and the time of the loss includes 30 s more.
-    let is_down = "(truemirror status || true) | grep -E 'from the last (4[2-9]|[5-9][0-9]) s'";
+    let is_down =
+        r#"(truemirror status --json || true) | grep -E '"most_seconds": (4[2-9]|[5-9][0-9])[.]'"#;
     terminal.wait_for(is_down).await;
 
     let status = page.step("status");

@@ -172,8 +172,8 @@ mod long {
 
     #[tokio::test]
     async fn the_status_page_covers_all_processes_and_reports_a_missing_one() {
-        const WELL: &str = "4 of 4 partitions are mirroring. If the source went down now, no \
-                            records would be lost.";
+        const WELL: &str = "4 of 4 partitions are mirroring. If the source went down now, you \
+                            would lose no records.";
         let (source, destination) = shared_pair().await;
         let topic = unique("page");
         source.create_topic(&topic, 4, 1, &[]).await;

@@ -111,7 +111,7 @@ async fn both_sites_show_the_active_direction_and_not_the_idle_mirror() {
             &[
                 r#"<body data-health="good""#,
                 r#"<div class="flow good"><b>mirroring</b>"#,
-                "If eu went down now, at most 78 records would be lost.",
+                "If eu went down now, you would lose at most 78 records.",
                 "Consumer offsets on us are up to 1.2 s behind.",
             ],
         );

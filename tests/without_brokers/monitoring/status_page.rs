@@ -492,17 +492,18 @@ async fn the_page_shows_the_loss_from_the_readiness_report_and_is_not_green_with
     };
     let is_green = |page: &str| page.contains(r#"<body data-health="good""#);
 
-    let page = opened_with(true, "at most 1204 records from the last 1 s").await;
-    let loss = "If eu went down now, at most 1204 records from the last 1 s would be lost.";
+    let page = opened_with(true, "at most 1204 records").await;
+    let loss = "If eu went down now, you would lose at most 1204 records.";
     assert!(
         text(&page, "headline").ends_with(loss) && is_green(&page),
         "{page}"
     );
 
-    let page = opened_with(false, "an unknown number of records from the last 300 s").await;
-    let loss =
-        "If you failed over now, an unknown number of records from the last 300 s would be lost.";
-    assert!(text(&page, "headline").ends_with(loss), "{page}");
+    let stated = "an unknown number of records; us has everything that eu had acknowledged at \
+                  2027-01-02T06:51:57Z";
+    let page = opened_with(false, stated).await;
+    let loss = format!("If you failed over now, you would lose {stated}.");
+    assert!(text(&page, "headline").ends_with(&loss), "{page}");
 
     assert!(!is_green(&opened(healthy(1), Access::default(), "").await));
 }

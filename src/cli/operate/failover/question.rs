@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use truemirror_domain::failover::loss::Loss;
 use truemirror_domain::side::BySide;
-use truemirror_readiness::SourceContact;
+use truemirror_readiness::{SourceContact, last_complete_copy};
 use truemirror_terminal::output::{abridged, counted};
 
 use crate::operate::output::clusters::Clusters;
@@ -43,8 +43,10 @@ impl FailoverPrompt<'_> {
                 counted(self.topics.len(), "topic"),
                 abridged(self.topics, NAMED_TOPICS)
             ),
-            self.loss_lines(),
         ];
+        let complete = last_complete_copy(self.loss, self.clusters.names());
+        lines.extend(complete.map(|line| line + "."));
+        lines.push(self.loss_lines());
 
         if self.warnings > 0 {
             lines.push(format!(

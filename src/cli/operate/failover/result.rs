@@ -19,7 +19,7 @@ use truemirror_domain::state_topic::failover::{
     Ending, FailoverResult, SourceAtEnd, StoppedPartition,
 };
 use truemirror_domain::topics::applications::application_of;
-use truemirror_readiness::LossReport;
+use truemirror_readiness::{LossReport, last_complete_copy};
 use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::DescribeStopsRequest;
 
@@ -209,6 +209,7 @@ impl Results {
             "{}{source} {contact}. The failover left behind {left}",
             clusters.prefix()
         )];
+        lines.extend(last_complete_copy(loss, names));
 
         let mut worst: Vec<_> = self.partitions().collect();
         worst.retain(|partition| {

@@ -12,7 +12,7 @@ use truemirror_domain::state_topic::notes::NoteKind;
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::last_command::kind_of_move;
 use crate::rules::words::{dismissal, in_words};
-use crate::verdict::{Finding, Severity};
+use crate::verdict::{Finding, Severity, last_complete_copy};
 
 pub(crate) fn running_stop(facts: &MirrorFacts<'_>) -> Option<Finding> {
     let mut stops = facts.states.running_failovers(facts.mirror);
@@ -69,12 +69,13 @@ pub(crate) fn missing_records_finding(facts: &MirrorFacts<'_>) -> Option<Finding
     } else {
         "may be missing"
     };
-    let text = format!(
+    let mut text = format!(
         "{} {lacks} records from {} that exist only on {source}\nthe {} left behind {left}",
         facts.destination.name(),
         in_words(&topics),
         kind_of_move(facts, topics.first()?).name()
     );
+    text.extend(last_complete_copy(loss, facts.names()).map(|line| format!("\n{line}")));
 
     // In a pair, this finding clears once the reverse mirror has compared the logs and saved any
     // extra records. That does not apply if records are known to be missing.

@@ -31,6 +31,7 @@ pub(crate) fn failover_loss(
     let mut losses = TopicLosses::NONE;
     let unmirrored = facts.states.hidden_topics(facts.mirror).into_iter();
     losses.unmirrored = unmirrored.map(|topic| topic.to_string()).collect();
+    losses.measured_at_ms = facts.measured.observed_at_ms;
 
     if let Some(reason) = why_not_measured(facts, survey) {
         losses.add_unknown(facts.states.unstopped_topics(facts.mirror), reason);
