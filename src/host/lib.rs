@@ -105,6 +105,26 @@ pub fn host_name() -> String {
     system.nodename().to_string_lossy().into_owned()
 }
 
+pub fn is_stdin_terminal() -> bool {
+    #[cfg(any(test, feature = "testing"))]
+    if simulated::is_active() {
+        return simulated::has_keyboard();
+    }
+    io::IsTerminal::is_terminal(&io::stdin())
+}
+
+/// Reads a line from stdin. On a real host this blocks the thread: a command has nothing else to do
+/// while it waits for its operator.
+pub async fn read_line() -> io::Result<String> {
+    #[cfg(any(test, feature = "testing"))]
+    if simulated::is_active() {
+        return Ok(simulated::read_line().await);
+    }
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    Ok(line)
+}
+
 pub fn stdout() -> Box<dyn Write + Send> {
     #[cfg(any(test, feature = "testing"))]
     if simulated::is_active() {

@@ -1,16 +1,19 @@
 //! An in-memory host for simulation tests, local to one thread. It uses pipes instead of sockets
-//! and tokio's clock instead of the system clock, and it captures stdout and stderr.
+//! and tokio's clock instead of the system clock, and it gives each command a terminal.
 
 #![allow(clippy::unwrap_used, reason = "only simulations call this code")]
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::io::{self, Write};
+use std::mem::replace;
 use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::io::DuplexStream;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 /// The wall clock at the start of a simulation, in the year 2027.
@@ -27,8 +30,8 @@ struct Machine {
     started: Instant,
     ports: BTreeMap<u16, mpsc::Sender<DuplexStream>>,
     network: Network,
-    stdout: Vec<u8>,
-    stderr: Vec<u8>,
+    /// The terminal of the command that is being polled.
+    terminal: Terminal,
 }
 
 thread_local! {
@@ -41,8 +44,7 @@ pub fn start() {
         started: Instant::now(),
         ports: BTreeMap::new(),
         network: |_, stream| stream,
-        stdout: Vec::new(),
-        stderr: Vec::new(),
+        terminal: Terminal::default(),
     }));
 }
 
@@ -109,6 +111,93 @@ impl Listener {
     }
 }
 
+/// The standard streams of one command. Clones share them.
+#[derive(Clone, Default)]
+pub struct Terminal(Arc<Streams>);
+
+#[derive(Default)]
+struct Streams {
+    stdout: Mutex<Vec<u8>>,
+    stderr: Mutex<Vec<u8>>,
+    /// `None` if stdin is not a terminal.
+    keyboard: Option<watch::Sender<Keyboard>>,
+}
+
+enum Keyboard {
+    Idle,
+    /// The command waits for a line.
+    Prompting,
+    Typed(String),
+}
+
+impl Terminal {
+    pub fn with_keyboard() -> Self {
+        Self(Arc::new(Streams {
+            keyboard: Some(watch::Sender::new(Keyboard::Idle)),
+            ..Streams::default()
+        }))
+    }
+
+    /// Runs a command on this terminal. Other commands can run on theirs at the same time.
+    pub async fn run<T>(&self, command: impl Future<Output = T>) -> T {
+        let mut command = Box::pin(command);
+        let swap = |terminal| with_machine(|machine| replace(&mut machine.terminal, terminal));
+        poll_fn(|context| {
+            let outer = swap(self.clone());
+            let polled = command.as_mut().poll(context);
+            swap(outer);
+            polled
+        })
+        .await
+    }
+
+    /// Returns when the command waits for a line.
+    pub async fn until_prompt(&self) {
+        let mut keyboard = self.keyboard().subscribe();
+        let prompting = keyboard.wait_for(|keyboard| matches!(keyboard, Keyboard::Prompting));
+        prompting.await.unwrap();
+    }
+
+    pub fn type_line(&self, line: &str) {
+        self.keyboard()
+            .send_replace(Keyboard::Typed(line.to_owned()));
+    }
+
+    /// What the command has written to a stream.
+    pub fn text(&self, output: Output) -> String {
+        String::from_utf8(self.buffer(output).clone()).unwrap()
+    }
+
+    fn keyboard(&self) -> &watch::Sender<Keyboard> {
+        self.0.keyboard.as_ref().unwrap()
+    }
+
+    fn buffer(&self, output: Output) -> MutexGuard<'_, Vec<u8>> {
+        match output {
+            Output::Stdout => self.0.stdout.lock().unwrap(),
+            Output::Stderr => self.0.stderr.lock().unwrap(),
+        }
+    }
+}
+
+pub(crate) fn has_keyboard() -> bool {
+    with_machine(|machine| machine.terminal.0.keyboard.is_some())
+}
+
+pub(crate) async fn read_line() -> String {
+    let terminal = with_machine(|machine| machine.terminal.clone());
+    let keyboard = terminal.keyboard();
+    let mut changes = keyboard.subscribe();
+    loop {
+        if let Keyboard::Typed(line) = keyboard.send_replace(Keyboard::Prompting) {
+            keyboard.send_replace(Keyboard::Idle);
+            return line;
+        }
+        changes.mark_unchanged();
+        changes.changed().await.unwrap();
+    }
+}
+
 /// A standard stream whose text is captured.
 #[derive(Clone, Copy)]
 pub enum Output {
@@ -116,23 +205,9 @@ pub enum Output {
     Stderr,
 }
 
-impl Output {
-    fn buffer(self, machine: &mut Machine) -> &mut Vec<u8> {
-        match self {
-            Self::Stdout => &mut machine.stdout,
-            Self::Stderr => &mut machine.stderr,
-        }
-    }
-
-    /// The text that was written since the last call.
-    pub fn take(self) -> String {
-        String::from_utf8(with_machine(|machine| std::mem::take(self.buffer(machine)))).unwrap()
-    }
-}
-
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        with_machine(|machine| self.buffer(machine).write(bytes))
+        with_machine(|machine| machine.terminal.buffer(*self).write(bytes))
     }
 
     fn flush(&mut self) -> io::Result<()> {

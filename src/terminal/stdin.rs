@@ -82,9 +82,9 @@ pub fn write_prompt(text: &str) -> Result<(), StdinError> {
 }
 
 /// Reads a line. True only for the word "yes": a stray return key must not confirm.
-pub fn reads_yes() -> bool {
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).is_ok() && answer.trim().eq_ignore_ascii_case("yes")
+pub async fn reads_yes() -> bool {
+    let answer = truemirror_host::read_line().await;
+    answer.is_ok_and(|answer| answer.trim().eq_ignore_ascii_case("yes"))
 }
 
 fn read_line(mut input: impl Read) -> Result<Option<Zeroizing<String>>, StdinError> {

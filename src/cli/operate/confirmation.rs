@@ -2,7 +2,6 @@
 //! they first preview the removals and ask for confirmation. The running truemirror process, the
 //! server, decides whether the request is allowed.
 
-use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
 use truemirror_wire::mirror_rpc::{MirrorRemovals, PermitRepairsResponse};
@@ -94,11 +93,12 @@ impl TopicCommand<'_> {
         }
 
         let needs_consent = !text.is_empty() && !self.dry_run && !flags.yes;
-        if needs_consent && io::stdin().is_terminal() {
+        if needs_consent && truemirror_host::is_stdin_terminal() {
             confirm(&format!(
                 "{text}\nType yes to remove these records from {}: ",
                 names.destination
-            ))?;
+            ))
+            .await?;
         } else if !flags.json {
             print(&text)?;
         }

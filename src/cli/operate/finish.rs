@@ -92,7 +92,9 @@ pub(crate) async fn finish(
             return Ok(Outcome::Ready);
         }
 
-        Consent::unless(flags.yes).obtain("stop mirroring them permanently")?;
+        Consent::unless(flags.yes)
+            .obtain("stop mirroring them permanently")
+            .await?;
         let request = FinishMirrorRequest {
             dry_run: false,
             ..preview.clone()

@@ -9,7 +9,7 @@ mod report;
 mod summary;
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::sync::Arc;
 
 use clap::Args;
@@ -94,7 +94,7 @@ impl ReplayCommandError {
 
 pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, ReplayCommandError> {
     let needs_consent = !args.dry_run && !args.yes;
-    if needs_consent && !io::stdin().is_terminal() {
+    if needs_consent && !truemirror_host::is_stdin_terminal() {
         return Err(ReplayCommandError::NoConsent);
     }
 
@@ -109,7 +109,7 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
         confirmed_warnings = report::warnings(&rows);
         let preview = report::text(&rows, &[]);
         write_prompt(&format!("{preview}\nType yes to send the records: "))?;
-        if !reads_yes() {
+        if !reads_yes().await {
             return Err(ReplayCommandError::Declined);
         }
 

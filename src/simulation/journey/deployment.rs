@@ -17,7 +17,7 @@ use truemirror_cli::CommandLine;
 use truemirror_cli::call::call;
 use truemirror_cli::operate::OperateError;
 use truemirror_config::Config;
-use truemirror_host::simulated::Output;
+use truemirror_host::simulated::{Output, Terminal};
 use truemirror_metrics::Metrics;
 use truemirror_preflight::check::{GrantFlags, GrantOptions, Sites, check, grants};
 use truemirror_preflight::plan::plan;
@@ -374,6 +374,14 @@ impl Deployment {
 
     /// Runs a command for this mirror at one of its processes.
     pub(super) fn command(&self, words: &str) -> impl Future<Output = Outcome> + use<> {
+        self.command_on(Terminal::default(), words)
+    }
+
+    pub(super) fn command_on(
+        &self,
+        terminal: Terminal,
+        words: &str,
+    ) -> impl Future<Output = Outcome> + use<> {
         let count = self.processes.len();
         let next = Rc::clone(&self.next_listener);
         let printed = Rc::clone(&self.printed);
@@ -386,15 +394,12 @@ impl Deployment {
         );
 
         async move {
-            // Discard any output that an earlier, cancelled command has left in the buffers.
-            Output::Stdout.take();
-            Output::Stderr.take();
             let command = CommandLine::read(line.split(' ')).unwrap().command;
             let name = line.split(' ').nth(1).unwrap();
-            let result = call(command, name).await;
+            let result = terminal.run(call(command, name)).await;
 
-            let output = Output::Stdout.take();
-            let errors = Output::Stderr.take();
+            let output = terminal.text(Output::Stdout);
+            let errors = terminal.text(Output::Stderr);
             let error = result
                 .as_ref()
                 .err()

@@ -5,7 +5,7 @@ use truemirror_cli::call::{call, exit_code_of};
 use truemirror_cli::program::{findings_text, plan_text};
 use truemirror_cli::{Command, CommandLine, exit};
 use truemirror_config::Config;
-use truemirror_host::simulated::Output;
+use truemirror_host::simulated::{Output, Terminal};
 use truemirror_preflight::check::{GrantOptions, Sites, check, grants};
 use truemirror_preflight::plan::plan;
 
@@ -28,6 +28,10 @@ impl Printed {
 
 /// Runs a command. `arguments` begins with the name of the subcommand.
 pub(super) async fn run(arguments: &[&str]) -> Printed {
+    run_on(&Terminal::default(), arguments).await
+}
+
+pub(super) async fn run_on(terminal: &Terminal, arguments: &[&str]) -> Printed {
     let line = CommandLine::read(["truemirror"].iter().chain(arguments).copied());
     let line = line.unwrap_or_else(|error| panic!("{arguments:?}: {error}"));
     let site = line.site().map(str::to_owned);
@@ -55,14 +59,14 @@ pub(super) async fn run(arguments: &[&str]) -> Printed {
             Printed::report(plan_text(&plan, &config, &args), plan.failed())
         }
         command => {
-            let (exit_code, error) = match call(command, arguments[0]).await {
+            let (exit_code, error) = match terminal.run(call(command, arguments[0])).await {
                 Ok(exit_code) => (exit_code, String::new()),
                 Err(error) => (exit_code_of(&error), format!("{error}\n")),
             };
             Printed {
                 exit_code,
-                stdout: Output::Stdout.take(),
-                stderr: Output::Stderr.take() + &error,
+                stdout: terminal.text(Output::Stdout),
+                stderr: terminal.text(Output::Stderr) + &error,
             }
         }
     }

@@ -163,14 +163,14 @@ impl<'p> Preview<'p> {
         let act = format!("fail over to {}", names.destination);
         if !topics.is_empty() {
             eprint(&self.question(&topics, described.as_ref()))?;
-            consent.obtain(&act)?;
+            consent.obtain(&act).await?;
         } else if command.clusters.is_other_site_unreachable() {
             eprint(&format!(
                 "This command records a new failover, so that {} keeps its records when {} comes \
                  back.\n",
                 names.destination, names.source
             ))?;
-            consent.obtain(&act)?;
+            consent.obtain(&act).await?;
         }
         Ok(Approved {
             resolved,

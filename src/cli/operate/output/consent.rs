@@ -2,7 +2,7 @@
 //! skipped with `--yes` or `--dry-run`, and is impossible without a terminal. Callers say what is
 //! being confirmed.
 
-use std::io::{self, IsTerminal};
+use truemirror_host::is_stdin_terminal;
 
 use super::console::{confirm, eprint};
 use crate::operate::connection::server::OperateError;
@@ -20,7 +20,7 @@ impl Consent {
     pub(crate) fn unless(is_waived: bool) -> Self {
         if is_waived {
             Self::Waived
-        } else if io::stdin().is_terminal() {
+        } else if is_stdin_terminal() {
             Self::AtTerminal
         } else {
             Self::Impossible
@@ -28,10 +28,10 @@ impl Consent {
     }
 
     /// Asks for confirmation unless it is waived. `act` completes the words "Type yes to".
-    pub(crate) fn obtain(self, act: &str) -> Result<(), OperateError> {
+    pub(crate) async fn obtain(self, act: &str) -> Result<(), OperateError> {
         match self {
             Self::Waived => Ok(()),
-            Self::AtTerminal => confirm(&format!("\nType yes to {act}: ")),
+            Self::AtTerminal => confirm(&format!("\nType yes to {act}: ")).await,
             Self::Impossible => Err(OperateError::NoConsent),
         }
     }

@@ -26,9 +26,9 @@ fn write(mut stream: impl Write, text: &str) -> Result<(), OperateError> {
 }
 
 /// Asks for the word "yes".
-pub(crate) fn confirm(question: &str) -> Result<(), OperateError> {
+pub(crate) async fn confirm(question: &str) -> Result<(), OperateError> {
     eprint(question)?;
-    if reads_yes() {
+    if reads_yes().await {
         Ok(())
     } else {
         Err(OperateError::Declined)

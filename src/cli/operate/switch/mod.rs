@@ -238,7 +238,9 @@ impl SwitchCommand<'_> {
             ))?;
             self.consent.ensure_possible()?;
             eprint(&self.prepared_text(flags.fence || response.has_fence))?;
-            self.consent.obtain(&format!("switch to {destination}"))?;
+            self.consent
+                .obtain(&format!("switch to {destination}"))
+                .await?;
             result = self.send(Request::Confirm(preparation_id)).await?.switch;
         }
 
