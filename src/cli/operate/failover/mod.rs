@@ -122,6 +122,14 @@ async fn fail_over_and_report(
     let approved = Box::pin(preview.approve(consent)).await;
     let approved = approved.map_err(|error| consent.refusal(error))?;
 
+    // The loss can have grown while the prompt was waiting.
+    if consent == Consent::AtTerminal && flags.limits.has_limit() {
+        let current = command.request_verdict(urgency).await;
+        Preview::request(command, flags, &current)
+            .await
+            .check_limits()?;
+    }
+
     let stopping = command.fail_over(approved, &verdict).await?;
     if flags.abandon_source {
         command.abandon_source(&stopping.topics).await?;

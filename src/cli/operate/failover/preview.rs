@@ -288,7 +288,7 @@ impl<'p> Preview<'p> {
     }
 
     /// Fails if the loss exceeds `--max-loss` or `--max-lag`. An unknown loss exceeds every limit.
-    fn check_limits(&self) -> Result<(), OperateError> {
+    pub(crate) fn check_limits(&self) -> Result<(), OperateError> {
         let limits = &self.flags.limits;
         if !limits.has_limit() {
             return Ok(());
