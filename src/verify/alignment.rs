@@ -766,10 +766,20 @@ impl Request {
     /// Reads the source after the destination's end, until later records with the same keys explain
     /// the records that `side` lacks.
     async fn look_ahead(&self, side: Side, comparer: &mut Comparer) -> Result<(), AlignError> {
-        let end = self.source_last_stable_offset().await?;
-        let range = self.destination_log_end_offset..end;
-        let mut reader = self.sides.source.read(range, ReadCommitted);
-        Ok(comparer.look_ahead(side, &mut reader).await?)
+        const READS: usize = 3;
+
+        // During a read, compaction can replace such a record with one beyond the end of that read.
+        let mut start = self.destination_log_end_offset;
+        for _ in 0..READS {
+            let end = self.source_last_stable_offset().await?;
+            let mut reader = self.sides.source.read(start..end, ReadCommitted);
+            comparer.look_ahead(side, &mut reader).await?;
+            if end <= start || !comparer.lacks(side) {
+                break;
+            }
+            start = end;
+        }
+        Ok(())
     }
 }
 
