@@ -5,11 +5,14 @@ mod groups;
 
 use std::time::Duration;
 
+use tokio::time::timeout;
 use truemirror_config::NameFilter;
+use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::forecast::{FailoverTime, Repeat};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::logs::read_copies;
+use truemirror_kafka::cluster::Topics;
 use truemirror_sync::jobs::context::MirrorContext;
 
 /// The timeout for each response. The caller waits for the forecast.
@@ -56,6 +59,15 @@ impl Forecaster {
         };
         if !context.states.model().is_loaded() {
             return Err("the state topic is not loaded yet".to_owned());
+        }
+
+        // Reading the groups of a hanging cluster would outlast the command's timeout.
+        for cluster in [&context.source, &context.destination] {
+            let contact = timeout(RESPONSE_TIMEOUT, cluster.refresh(Topics::Named(Vec::new())));
+            let response = contact
+                .await
+                .map_err(|_| format!("{} is unreachable", cluster.name()))?;
+            response.map_err(|error| chain(&error).to_string())?;
         }
 
         let partitions = self.unstopped_partitions();
