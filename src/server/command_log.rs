@@ -144,7 +144,7 @@ impl CommandLog {
             peer = %self.peer,
             result = shortened(&report.result, NAME_CHARS),
             mirror = text_field(report.mirror_name.as_deref()),
-            detail = text_field(report.detail.as_deref()),
+            detail = report.detail.as_deref().map(|text| whole_clauses(text, TEXT_CHARS)),
             "command reported by its caller"
         );
     }
@@ -180,7 +180,7 @@ impl Drop for CallLine {
             switch = outcome.switch_id,
             topics = text_field(outcome.topics.as_deref()),
             refused_topics = text_field(outcome.refused_topics.as_deref()),
-            detail = text_field(outcome.detail.as_deref()),
+            detail = outcome.detail.as_deref().map(|text| whole_clauses(text, TEXT_CHARS)),
             client_id = self.client_id,
             api = self.api,
             error = outcome.code.map(error_label),
@@ -193,17 +193,24 @@ fn text_field(text: Option<&str>) -> Option<String> {
     text.map(|text| shortened(text, TEXT_CHARS))
 }
 
-/// Cuts a long text after its last whole clause, because half a command is not safe to paste.
 fn shortened(text: &str, most_chars: usize) -> String {
     let mut kept: String = text.chars().take(most_chars).collect();
-    if kept.len() == text.len() {
-        return kept;
+    if kept.len() < text.len() {
+        kept.push_str("...");
     }
+    kept
+}
 
+/// Cuts a long message after its last whole clause, because half a command is not safe to paste.
+fn whole_clauses(message: &str, most_chars: usize) -> String {
+    let kept: String = message.chars().take(most_chars).collect();
     let separators = ["\n", "; ", ": "].into_iter();
     let clause_ends = separators.filter_map(|mark| Some(kept.rfind(mark)? + mark.len()));
-    kept.truncate(clause_ends.max().unwrap_or(kept.len()));
-    kept + "..."
+
+    match clause_ends.max().and_then(|end| kept.get(..end)) {
+        Some(clauses) if kept.len() < message.len() => format!("{clauses}..."),
+        Some(_) | None => shortened(message, most_chars),
+    }
 }
 
 #[cfg(test)]
@@ -214,12 +221,12 @@ mod tests {
     fn a_shortened_text_has_a_whole_command_or_none() {
         let text = "denied; grant it: kafka-acls.sh --add --topic orders; then retry";
 
-        assert_eq!(shortened(text, 50), "denied; grant it: ...");
+        assert_eq!(whole_clauses(text, 50), "denied; grant it: ...");
         assert_eq!(
-            shortened(text, 60),
+            whole_clauses(text, 60),
             "denied; grant it: kafka-acls.sh --add --topic orders; ..."
         );
-        assert_eq!(shortened(text, 100), text);
-        assert_eq!(shortened("orders", 3), "ord...");
+        assert_eq!(whole_clauses(text, 100), text);
+        assert_eq!(whole_clauses("orders", 3), "ord...");
     }
 }
