@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use truemirror_kafka::network::connect::Address;
-use truemirror_readiness::Verdict;
+
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, DescribedMirror,
@@ -131,19 +131,6 @@ pub(crate) fn address_of(member: &MirrorMember) -> Address {
         // An invalid port becomes 0, so that the connection fails.
         port: u16::try_from(member.port).unwrap_or(0),
     }
-}
-
-/// Returns the listeners of the processes that run a mirror, as its `verdict` names them. The
-/// credentials are taken from `known`.
-pub(crate) fn listeners_of(verdict: &Verdict, known: &ServerArgs) -> Vec<ServerArgs> {
-    let processes = verdict.processes.iter().flatten();
-    processes
-        .filter_map(|process| process.listener.parse().ok())
-        .map(|server| ServerArgs {
-            server,
-            ..known.clone()
-        })
-        .collect()
 }
 
 /// A mirror that is being merged. Its topics are indexed by name, separately from its description.

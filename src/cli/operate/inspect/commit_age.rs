@@ -10,8 +10,8 @@ use truemirror_domain::reasons::Code;
 use truemirror_readiness::{Depth, Finding, Verdict};
 
 use crate::operate::connection::findings::request_report;
-use crate::operate::connection::members::listeners_of;
 use crate::operate::connection::server::ServerArgs;
+use crate::operate::routing::route::member_listeners;
 
 /// Short, because the processes at the other site may be unreachable and `status` must not wait for
 /// them.
@@ -24,7 +24,7 @@ pub(crate) async fn add(verdict: &mut Verdict, listener: &ServerArgs) {
         return;
     }
 
-    let mut responses: FuturesUnordered<_> = listeners_of(verdict, listener)
+    let mut responses: FuturesUnordered<_> = member_listeners(verdict, listener)
         .into_iter()
         .filter(|other| other.server != listener.server)
         .map(|other| request_verdict(other, verdict.mirror.clone()))

@@ -9,11 +9,12 @@ use truemirror_wire::mirror_rpc::DescribedMirror;
 use super::applications;
 use crate::operate::arguments::DescribeFlags;
 use crate::operate::connection::findings::request_report;
-use crate::operate::connection::members::{MergedDescriptions, find_mirror, gather, listeners_of};
+use crate::operate::connection::members::{MergedDescriptions, find_mirror, gather};
 use crate::operate::connection::server::{OperateError, ServerArgs};
 use crate::operate::output::console::{eprint, print};
 use crate::operate::output::watch::watch;
 use crate::operate::output::{json, show};
+use crate::operate::routing::route::member_listeners;
 use crate::operate::routing::route::{SEARCH_TIMEOUT, first_responder, runs_mirror};
 
 /// Prints the partitions, with `--watch` until interrupted.
@@ -113,7 +114,7 @@ async fn gather_at_other_site(
     verdict: &Verdict,
 ) -> Option<MergedDescriptions> {
     let mirror = &verdict.mirror;
-    let listeners = listeners_of(verdict, listener);
+    let listeners = member_listeners(verdict, listener);
     let responder = first_responder(listeners, |report| runs_mirror(report, mirror)).await?;
     gather(&responder.listener, Some(mirror)).await.ok()
 }
