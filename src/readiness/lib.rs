@@ -43,6 +43,7 @@ mod read;
 mod rules;
 mod selected;
 mod topic_losses;
+mod utc_time;
 mod verdict;
 
 pub use self::depth::Depth;

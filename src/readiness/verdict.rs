@@ -15,8 +15,8 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::tools::Grantee;
 
 use crate::depth::Depth;
-use crate::rules::last_command::utc_time;
 use crate::topic_losses::TopicLosses;
+use crate::utc_time::utc_time;
 
 /// The effect of a finding on a switch. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

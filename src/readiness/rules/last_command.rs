@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::side::{BySide, Side};
@@ -13,10 +12,8 @@ use truemirror_domain::state_topic::commands::{Commands, PromotionCause, Scope};
 use truemirror_domain::state_topic::switch::SwitchStep;
 
 use crate::facts::mirror::MirrorFacts;
+use crate::utc_time::utc_time;
 use crate::verdict::{CommandKind, LastCommand};
-
-/// The end of the year 9999. RFC 3339 has no later time.
-const LATEST_TIME: Duration = Duration::from_secs(253_402_300_799);
 
 pub(crate) fn last_command(facts: &MirrorFacts<'_>) -> Option<LastCommand> {
     let (Some(pairing), Some(pair_states)) = (facts.pairing, facts.pair_states) else {
@@ -126,12 +123,6 @@ const fn kind_of(cause: PromotionCause) -> CommandKind {
         PromotionCause::Failover | PromotionCause::NeedlessFailover => CommandKind::Failover,
         PromotionCause::Release => CommandKind::Release,
     }
-}
-
-/// Milliseconds since 1970 in the form 2026-12-31T00:55:44Z.
-pub(crate) fn utc_time(time_ms: i64) -> String {
-    let since_1970 = Duration::from_millis(time_ms.unsigned_abs()).min(LATEST_TIME);
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + since_1970).to_string()
 }
 
 #[cfg(test)]

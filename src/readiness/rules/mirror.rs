@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::comparison::ClusterComparison;
-use truemirror_domain::failover::loss::Unknown;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::Side;
@@ -32,7 +31,7 @@ use super::moves::conflict::conflict_finding;
 use super::moves::missing_records::await_move;
 use super::moves::size_limits::size_limit_findings;
 use super::sites::broker_limits::broker_limits_finding;
-use super::sites::clusters::{changed_prefix, cluster_findings, other_source};
+use super::sites::clusters::{changed_prefix, cluster_findings, why_not_evaluated};
 use super::sites::pair::pair_findings;
 use super::sites::processes::{older_process, process_findings, processes};
 use super::standby::comparison::{compare_clusters, log_differences};
@@ -72,23 +71,6 @@ pub(crate) fn has_findings(facts: &MirrorFacts<'_>) -> bool {
     facts.situation.depth >= Depth::Findings && !facts.finished().is_whole_mirror
 }
 
-/// Why the topics cannot be evaluated at all.
-pub(crate) fn why_not_evaluated(facts: &MirrorFacts<'_>) -> Option<Unknown> {
-    if changed_prefix(facts).is_some() {
-        Some(Unknown::OtherPrefix)
-    } else if other_source(facts).is_some() {
-        Some(Unknown::OtherSource)
-    } else {
-        // While the destination is unreachable, what was read from the state topic there may be
-        // stale.
-        facts
-            .destination
-            .listing
-            .is_unknown()
-            .then_some(Unknown::DestinationSilent)
-    }
-}
-
 pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspection {
     let mut verdict = Verdict {
         mirror: facts.mirror.to_string(),
@@ -112,6 +94,8 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
     verdict.destination.finished_topics = finished.active_on(Side::Destination).count();
     verdict.findings.extend(running_finish(facts));
     if !has_findings(facts) {
+        // A command finds the switch that it cancels by this, even in the cheapest report.
+        verdict.findings.extend(running_switch(facts));
         return Inspection {
             verdict,
             losses: None,

@@ -9,8 +9,8 @@ use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::commands::{Promotion, PromotionCause};
 
 use crate::facts::mirror::MirrorFacts;
-use crate::rules::last_command::utc_time;
 use crate::rules::words::in_words;
+use crate::utc_time::utc_time;
 use crate::verdict::{Finding, Severity};
 
 /// A conflict concerns the mirrors in both directions, so it is reported only once, for this site's

@@ -2,6 +2,7 @@
 //! not the cluster that the mirror expects.
 
 use truemirror_coordinator::copies::KEEP_PREFIX;
+use truemirror_domain::failover::loss::Unknown;
 use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::{Seen, Unread};
@@ -36,6 +37,23 @@ pub(crate) fn other_source(facts: &MirrorFacts<'_>) -> Option<String> {
         .map(|record| record.source_cluster_id);
     let recorded_id = recorded_id.as_deref().filter(|id| !id.is_empty());
     another_source(cluster_id, configured_id, recorded_id)
+}
+
+/// Why the topics cannot be evaluated at all.
+pub(crate) fn why_not_evaluated(facts: &MirrorFacts<'_>) -> Option<Unknown> {
+    if changed_prefix(facts).is_some() {
+        Some(Unknown::OtherPrefix)
+    } else if other_source(facts).is_some() {
+        Some(Unknown::OtherSource)
+    } else {
+        // While the destination is unreachable, what was read from the state topic there may be
+        // stale.
+        facts
+            .destination
+            .listing
+            .is_unknown()
+            .then_some(Unknown::DestinationSilent)
+    }
 }
 
 pub(crate) fn cluster_findings(facts: &MirrorFacts<'_>, verdict: &Verdict) -> Vec<Finding> {

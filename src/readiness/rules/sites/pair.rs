@@ -26,9 +26,8 @@ pub(crate) fn pair_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
         link == Link::NeverRan && facts.source.members.value().is_none_or(Vec::is_empty);
     if !is_not_started && let Some((text, remedy)) = pairing.names.fault(link) {
         // The other site records its failovers in the state topic on the source. While that topic
-        // is unreadable, the clients may have moved to the source unnoticed.
-        let may_have_moved = link == Link::Unreadable && !facts.leads();
-        let severity = if may_have_moved {
+        // is unreadable, a later command may have chosen the source unnoticed.
+        let severity = if link == Link::Unreadable {
             Blocker
         } else {
             ActionNeeded

@@ -22,8 +22,8 @@ use truemirror_kafka::cluster::tools::in_prose;
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::rules::consumers::skips::{Skip, accept_step, rewind_step};
-use crate::rules::last_command::utc_time;
 use crate::rules::words::{describe_command, group_list, in_words, topic_command, topics_of};
+use crate::utc_time::utc_time;
 use crate::verdict::Severity::{ActionNeeded, Blocker, Note, Wait};
 use crate::verdict::{Finding, Severity};
 

@@ -18,7 +18,7 @@ use truemirror_kafka::cluster::PartitionMetadata;
 use super::topic_findings::selected_only_there;
 use super::{TopicSurvey, unstarted_partitions};
 use crate::facts::mirror::MirrorFacts;
-use crate::rules::mirror::why_not_evaluated;
+use crate::rules::sites::clusters::why_not_evaluated;
 use crate::topic_losses::TopicLosses;
 use crate::verdict::Finding;
 

@@ -13,8 +13,8 @@ use truemirror_domain::topics::unmirrored::is_new_topic;
 use truemirror_kafka::cluster::tools::in_prose;
 
 use crate::facts::mirror::MirrorFacts;
-use crate::rules::last_command::utc_time;
 use crate::rules::words::{TOPICS_IN_COMMAND, group_list, in_words, rest_notice, topic_command};
+use crate::utc_time::utc_time;
 use crate::verdict::Finding;
 use crate::verdict::Severity::{ActionNeeded, Note};
 
