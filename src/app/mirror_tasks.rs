@@ -109,6 +109,7 @@ impl MirrorBuilder<'_> {
             context: context.clone(),
             exclude: mirror.topics.config_exclude.clone(),
             hold: hold.clone(),
+            synced: Arc::default(),
         };
         let (status, shown_status) = watch::channel(Arc::new(self.first_status(&context)));
         let (switch_rounds, switch_requests) = SwitchRounds::channel();

@@ -4,10 +4,14 @@
 
 use truemirror_host::boxed;
 
+use crate::operate::cancel::{Cancellation, Cancelled};
 use crate::operate::command_report::Reporter;
 use crate::operate::routing::route::find_listener;
-use crate::operate::routing::target::{Choice, find_target};
-use crate::operate::{self, CommandSummary, FailoverArgs, FinishArgs, OperateError, SwitchArgs};
+use crate::operate::routing::target::{Choice, Search, find_target};
+use crate::operate::{
+    self, CommandSummary, FailoverArgs, FinishArgs, MirrorArgs, OperateError, RouteArgs,
+    SwitchArgs, Target,
+};
 use crate::{Command, exit};
 
 /// Runs the command and returns its exit code. A command that does not talk to a process is a usage
@@ -99,12 +103,46 @@ async fn fail_over(args: FailoverArgs, reporter: &mut Reporter) -> Result<u8, Op
         flags.wait |= !flags.change.dry_run;
     }
 
-    let choice = Choice::Move {
-        verb: "failover",
-        to,
+    let cancellation = Cancellation {
+        topics: &flags.change.topics,
+        dry_run: flags.change.dry_run,
+        yes: flags.yes,
+        json: flags.json,
     };
-    let target = find_target(&args.mirror, &args.route, choice).await?;
-    operate::fail_over(&reporter.attach(target), &flags).await
+    match cancel_or_find(&args.mirror, &args.route, to, cancellation, reporter).await? {
+        Move::To(target) => operate::fail_over(&target, &flags).await,
+        Move::Cancelled(cancelled) => {
+            if flags.json && !flags.change.dry_run {
+                operate::print_cancelled(&cancelled)?;
+            }
+            Ok(exit::DONE)
+        }
+    }
+}
+
+/// What is left to do for a `switch` or `failover`.
+enum Move {
+    To(Box<Target>),
+    /// Nothing: the named cluster stays active, because the switch away from it was cancelled.
+    Cancelled(Cancelled),
+}
+
+async fn cancel_or_find(
+    mirror: &MirrorArgs,
+    route: &RouteArgs,
+    to: Option<&str>,
+    cancellation: Cancellation<'_>,
+    reporter: &mut Reporter,
+) -> Result<Move, OperateError> {
+    let search = Search::begin(mirror, route).await?;
+    if let Some(opposite) = Box::pin(search.opposite_switch(to)).await
+        && let Some(cancelled) = cancellation.run(&reporter.attach(opposite)).await?
+    {
+        return Ok(Move::Cancelled(cancelled));
+    }
+
+    let target = Box::pin(search.target(Choice::Move { to })).await?;
+    Ok(Move::To(Box::new(reporter.attach(target))))
 }
 
 async fn switch(args: SwitchArgs, reporter: &mut Reporter) -> Result<bool, OperateError> {
@@ -114,10 +152,16 @@ async fn switch(args: SwitchArgs, reporter: &mut Reporter) -> Result<bool, Opera
         flags.topics.select_all_unless_named();
     }
 
-    let choice = Choice::Move { verb: "switch", to };
+    let cancellation = Cancellation {
+        topics: &flags.topics,
+        dry_run: flags.dry_run,
+        yes: flags.yes,
+        json: flags.json,
+    };
     let mut summary = CommandSummary::default();
-    let ending = match find_target(&args.mirror, &args.route, choice).await {
-        Ok(target) => operate::switch(&reporter.attach(target), &flags, &mut summary).await,
+    let ending = match cancel_or_find(&args.mirror, &args.route, to, cancellation, reporter).await {
+        Ok(Move::To(target)) => operate::switch(&target, &flags, &mut summary).await,
+        Ok(Move::Cancelled(cancelled)) => Ok(summary.note(&cancelled, flags.dry_run)),
         Err(error) => Err(error),
     };
 

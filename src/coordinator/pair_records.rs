@@ -7,7 +7,9 @@ use std::sync::Arc;
 use truemirror_config::TopicFilter;
 use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::snapshot::Link;
+use truemirror_domain::state_topic::commands::{Commands, Scope};
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::switch::SwitchValue;
 use truemirror_domain::state_topic::values::TopicValue;
 
 use super::model::ReadModel;
@@ -112,6 +114,23 @@ impl<'p> PairRecords<'p> {
             filter.exclude.push(pattern).ok()?;
         }
         Some(filter)
+    }
+
+    /// The command records of the source's site.
+    pub fn their_commands(self) -> BTreeMap<Scope, Commands> {
+        self.there
+            .map_or_else(BTreeMap::new, |there| there.commands(&self.names.pair))
+    }
+
+    /// The opposite mirror's switch while it is running. One that a command at this site has
+    /// overtaken does not count, because it can only be aborted.
+    pub fn their_running_switch(self) -> Option<Arc<SwitchValue>> {
+        let switch = self.there?.switch(&self.names.pair)?;
+        let is_overtaken = || {
+            !switch.step.has_stopped_topics()
+                && switch.is_overtaken_by(&self.here.commands(&self.names.mirror))
+        };
+        (!switch.step.is_over() && !is_overtaken()).then_some(switch)
     }
 
     /// The state records of the opposite mirror's topics.

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use truemirror_domain::failover::stop_stage::StopStage;
 use truemirror_domain::state_topic::failover::FailoverNote;
 use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::MirrorPartition;
+use truemirror_domain::types::TopicPartition;
 
 use super::model::ReadModel;
 
@@ -46,6 +48,33 @@ impl ReadModel {
             note.value::<kinds::Stop>()
                 .filter(|stop| stop.result.is_none())
         })
+    }
+
+    /// The topics whose stop is not complete. Only the partitions for which `exists` is true count,
+    /// because an earlier topic of the same name may have left the states of more.
+    pub fn stop_stages(
+        &self,
+        mirror: &Arc<str>,
+        exists: impl Fn(&TopicPartition) -> bool,
+    ) -> BTreeMap<Arc<str>, StopStage> {
+        let states = self.pick_partitions(mirror, |value| {
+            (value.state != PartitionState::Stopped).then_some(value.state)
+        });
+        let mut unstopped = BTreeMap::new();
+        for (MirrorPartition { partition, .. }, state) in states {
+            if exists(&partition) {
+                let first = (partition.partition, state);
+                unstopped.entry(partition.topic).or_insert(first);
+            }
+        }
+
+        let mut stages = self.pick_topics(mirror, |record| StopStage::of(record, None));
+        for (topic, partition) in unstopped {
+            let record = self.topic(mirror, &topic);
+            let stage = record.and_then(|record| StopStage::of(&record, Some(partition)));
+            stages.extend(stage.map(|stage| (topic, stage)));
+        }
+        stages
     }
 
     /// The topics whose clients wait for their stop.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use truemirror_coordinator::Unavailable;
 use truemirror_coordinator::messages::{refused, unavailable};
 use truemirror_domain::shard::Refusal;
+use truemirror_sync::access::left_fences::LiftError;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{MirrorResponse, MirrorTopicResult, TopicsResponse};
 
@@ -41,6 +42,12 @@ impl From<Unavailable> for CallError {
     fn from(cause: Unavailable) -> Self {
         let (code, message) = unavailable(cause);
         Self { code, message }
+    }
+}
+
+impl From<LiftError> for CallError {
+    fn from(error: LiftError) -> Self {
+        Self::new(ErrorCode::BROKER_NOT_AVAILABLE, error)
     }
 }
 

@@ -2,7 +2,9 @@
 //! resume. It passes the change to the mirror's coordinator, and returns a result for each topic.
 //! `domain::shard` decides whether the change is allowed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use truemirror_config::NamePatterns;
 use truemirror_coordinator::Unavailable;
@@ -15,6 +17,9 @@ use super::call_error::{CallError, topic_response, topic_result};
 use super::forwarding::{ForMirror, seen_offset};
 use super::mirror_service::MirrorService;
 
+/// How long a request waits to catch up with the state topic. The command retries it.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(super) fn parse_patterns(texts: &[Arc<str>]) -> Result<NamePatterns, CallError> {
     let mut patterns = NamePatterns::default();
     for text in texts {
@@ -23,6 +28,16 @@ pub(super) fn parse_patterns(texts: &[Arc<str>]) -> Result<NamePatterns, CallErr
             .map_err(|error| CallError::new(ErrorCode::INVALID_REGULAR_EXPRESSION, error))?;
     }
     Ok(patterns)
+}
+
+/// Returns the test for the topics that these names and regular expressions select.
+pub(super) fn selection(
+    names: &[Arc<str>],
+    patterns: &[Arc<str>],
+) -> Result<impl Fn(&Arc<str>) -> bool + use<>, CallError> {
+    let names = BTreeSet::from_iter(names.iter().cloned());
+    let patterns = parse_patterns(patterns)?;
+    Ok(move |name: &Arc<str>| names.contains(name) || patterns.matches(name))
 }
 
 impl MirrorService {
@@ -36,6 +51,18 @@ impl MirrorService {
             return Err(Refusal::UnknownMirror.into());
         }
         Ok(())
+    }
+
+    /// Waits until this process has read all of the state topic. The error is retriable.
+    pub(super) async fn catch_up(&self) -> Result<(), CallError> {
+        if self.states.read_to_end(READ_TIMEOUT).await {
+            return Ok(());
+        }
+        let message = "the process is still reading the state topic";
+        Err(CallError::new(
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            message,
+        ))
     }
 
     /// Changes the desired state of these topics of the request's mirror. See

@@ -19,7 +19,7 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::state_topic::values::{Addition, Claim, MirrorPartition, Raise, TopicValue};
 use truemirror_sync::access::left_fences;
-use truemirror_sync::configs::ConfigSync;
+use truemirror_sync::configs::{Compared, ConfigSync};
 use truemirror_sync::jobs::Jobs;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
@@ -52,19 +52,33 @@ fn has_source_answered(request: &StopMirrorTopicsRequest, listing: &Listing) -> 
     matches!(listing, Listing::Topics(_)) || has_command_reached_source(request)
 }
 
-/// How long the final sync of ACLs, quotas and group configs may take in a failover.
+/// How long the final sync of the settings may take in a failover, per thousand topics.
 const LAST_ROUNDS: Duration = Duration::from_secs(2);
 
-/// Syncs the configs of these topics, and the ACLs, quotas and group configs, one last time.
+/// Syncs the configs of these topics, and the ACLs, quotas and group configs, one last time. The
+/// topics fail over even if that fails, and then keep the settings of the last regular round.
 async fn sync_settings(configs: &ConfigSync, topics: &BTreeSet<Arc<str>>) {
-    // Each job logs its own failure. The topics fail over even if one fails.
-    let _outcomes = tokio::join!(
-        configs.clone().last_round(topics),
+    let topics = Vec::from_iter(topics.iter().cloned());
+    let thousands = u32::try_from(topics.len() / 1_000 + 1).unwrap_or(u32::MAX);
+
+    // Each of the other jobs logs its own failure.
+    let (outcome, _) = tokio::join!(
+        timeout(
+            LAST_ROUNDS.saturating_mul(thousands),
+            configs.clone().last_round(&topics, Compared::All)
+        ),
         timeout(
             LAST_ROUNDS,
             configs.context.jobs.last_rounds(&Jobs::OF_SETTINGS)
         )
     );
+    if !matches!(outcome, Ok(Ok(()))) {
+        warn!(
+            mirror = %configs.context.mirror, ?outcome,
+            "the failover could not sync the topic configs once more, so their latest changes may \
+             be missing; compare them with the source's"
+        );
+    }
 }
 
 impl MirrorService {
@@ -126,6 +140,11 @@ impl MirrorService {
         };
         let early_listing = timeout(LISTING_WAIT, &mut listing).await.ok();
         let listed_so_far = early_listing.as_ref().unwrap_or(&Listing::Unknown);
+        if let Some(running) = &running
+            && !running.lister.context.source_contact.is_down()
+        {
+            Box::pin(self.check_opposite_switch(mirror, is_requested)).await?;
+        }
         let source_ends = self
             .read_source_ends(&request, &recorded, listed_so_far, is_requested)
             .await;
@@ -211,8 +230,10 @@ impl MirrorService {
                     .await?,
             );
         }
-        if pairing.is_some() && !request.dry_run {
-            self.lift_left_fences(mirror, &outcomes).await?;
+        if let Some(running) = running.as_ref().filter(|_| !request.dry_run) {
+            let accepted = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
+            let topics = accepted.map(|(name, _)| Arc::clone(name)).collect();
+            Box::pin(left_fences::lift(&running.lister.context, topics)).await?;
         }
 
         Ok(topic_results(&request, outcomes, &records, &awaited))
@@ -279,18 +300,6 @@ impl MirrorService {
             additions.push((Arc::clone(topic), addition));
         }
         additions
-    }
-
-    /// Removes the write fences from the stopped topics, where an earlier switch has left them.
-    async fn lift_left_fences(&self, mirror: &str, outcomes: &Outcomes) -> Result<(), CallError> {
-        let Some(running) = self.running(mirror) else {
-            return Ok(());
-        };
-        let accepted = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
-        let topics = accepted.map(|(name, _)| Arc::clone(name)).collect();
-
-        let lifted = Box::pin(left_fences::lift(&running.lister.context, topics)).await;
-        lifted.map_err(|error| CallError::new(ErrorCode::BROKER_NOT_AVAILABLE, error.to_string()))
     }
 
     /// Returns the topics that have partition states but no state record for the topic yet, unless

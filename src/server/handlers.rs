@@ -15,19 +15,19 @@ use truemirror_failover::epochs;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
-    DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeApplicationsRequest,
-    DescribeApplicationsResponse, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
-    DescribeCopiesRequest, DescribeCopiesResponse, DescribeFollowersRequest,
-    DescribeFollowersResponse, DescribeReadinessRequest, DescribeReadinessResponse,
-    DescribeSignsRequest, DescribeSignsResponse, DescribeStopsRequest, DescribeStopsResponse,
-    FinishMirrorRequest, FinishMirrorResponse, ListClusterMirrorsRequest,
-    ListClusterMirrorsResponse, ListedMirror, MirrorResponse, PauseMirrorTopicsRequest,
-    PauseMirrorTopicsResponse, PermitRepairsRequest, PermitRepairsResponse,
-    ReadMirrorStatesRequest, ReadMirrorStatesResponse, ReadMirrorStatesTopicResult,
-    RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest,
-    ResumeMirrorTopicsResponse, StartMirrorTopicsRequest, StartMirrorTopicsResponse,
-    StopMirrorTopicsRequest, StopMirrorTopicsResponse, WriteMirrorStatesRequest,
-    WriteMirrorStatesResponse, WriteMirrorStatesTopicResult,
+    CancelSwitchRequest, CancelSwitchResponse, DeleteClusterMirrorRequest,
+    DeleteClusterMirrorResponse, DescribeApplicationsRequest, DescribeApplicationsResponse,
+    DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, DescribeCopiesRequest,
+    DescribeCopiesResponse, DescribeFollowersRequest, DescribeFollowersResponse,
+    DescribeReadinessRequest, DescribeReadinessResponse, DescribeSignsRequest,
+    DescribeSignsResponse, DescribeStopsRequest, DescribeStopsResponse, FinishMirrorRequest,
+    FinishMirrorResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse, ListedMirror,
+    MirrorResponse, PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, PermitRepairsRequest,
+    PermitRepairsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
+    ReadMirrorStatesTopicResult, RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse,
+    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
+    StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
+    WriteMirrorStatesRequest, WriteMirrorStatesResponse, WriteMirrorStatesTopicResult,
 };
 
 use super::call_error::{CallError, topic_response};
@@ -88,7 +88,12 @@ impl Service for MirrorService {
     }
 
     async fn begin_switch(&self, request: BeginSwitchRequest) -> BeginSwitchResponse {
-        let response = Box::pin(self.guarded_switch(request)).await;
+        let response = Box::pin(self.switch_at_coordinator(request)).await;
+        response.unwrap_or_else(CallError::into_response)
+    }
+
+    async fn cancel_switch(&self, request: CancelSwitchRequest) -> CancelSwitchResponse {
+        let response = Box::pin(self.cancel(request)).await;
         response.unwrap_or_else(CallError::into_response)
     }
 

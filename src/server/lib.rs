@@ -8,6 +8,7 @@
 mod access;
 mod call_error;
 mod call_outcome;
+mod cancel;
 mod changes;
 mod command_log;
 mod connection;

@@ -1,13 +1,7 @@
 //! Handles the requests that move topics to the destination: a failover (StopMirrorTopics), a
-//! planned switch, `--abandon-source`, and the query for failover results. A switch starts only if
-//! the mirror's current verdict has no blocker. The verdict itself is computed elsewhere.
+//! planned switch, `--abandon-source`, and the query for the progress and results of stops.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use truemirror_domain::failover::source_liveness::SILENT;
-use truemirror_domain::shard::Refusal;
-use truemirror_readiness::{Depth, Finding, SwitchVerdict};
+use truemirror_domain::failover::stop_stage::StopStage;
 use truemirror_wire::configs_record::MismatchesFields;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::failover_record::StopFields;
@@ -18,20 +12,14 @@ use truemirror_wire::mirror_rpc::{
 };
 
 use super::call_error::{CallError, topic_response};
-use super::changes::parse_patterns;
+
 use super::mirror_service::MirrorService;
 
-/// How long a request for failover results waits to catch up with the state topic. The command
-/// retries it.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
-
 impl MirrorService {
-    /// Handles StopMirrorTopics, which the mirror's coordinator decides. A switch requested this
-    /// way skips the readiness check. Only another process sends one, after it has
-    /// checked the switch itself.
+    /// Handles StopMirrorTopics, which the mirror's coordinator decides.
     pub(super) async fn fail_over_or_switch(
         &self,
-        mut request: StopMirrorTopicsRequest,
+        request: StopMirrorTopicsRequest,
     ) -> StopMirrorTopicsResponse {
         if let Err(error) = self.check_stop_possible(&request.mirror_name, request.dry_run) {
             return error.into_response();
@@ -45,10 +33,22 @@ impl MirrorService {
             return topic_response(self.fail_over(request).await);
         }
 
-        self.add_implied_fence(&mut request).await;
-        match self.switch(request, None).await {
-            Ok(switch) => StopMirrorTopicsResponse {
-                switch: switch.unwrap_or_default(),
+        if !request.topics.is_empty() || !request.patterns.is_empty() {
+            let message = "a switch request must list its topics in the switch field";
+            return CallError::new(ErrorCode::INVALID_REQUEST, message).into_response();
+        }
+
+        // Version 0.7.0 forwards a switch this way, after it has applied --ignore-rights itself.
+        let switch = BeginSwitchRequest {
+            mirror_name: request.mirror_name,
+            options: request.switch,
+            dry_run: request.dry_run,
+            ignore_rights: true,
+            ..BeginSwitchRequest::default()
+        };
+        match Box::pin(self.switch(switch)).await {
+            Ok(response) => StopMirrorTopicsResponse {
+                switch: response.switch,
                 ..StopMirrorTopicsResponse::default()
             },
             Err(error) => error.into_response(),
@@ -70,132 +70,27 @@ impl MirrorService {
         }
     }
 
-    /// Prepares a switch, or confirms its preparation. Neither needs a verdict: the command has
-    /// checked it right before the preparation, which expires soon.
-    async fn prepared_switch(
-        &self,
-        request: BeginSwitchRequest,
-    ) -> Result<BeginSwitchResponse, CallError> {
-        let mirror = &request.mirror_name;
-        self.check_stop_possible(mirror, request.dry_run)?;
-
-        let forwarded = BeginSwitchRequest {
-            is_forwarded: true,
-            ..request.clone()
-        };
-        if !request.is_forwarded
-            && let Some(response) = self.states.forward(mirror, &forwarded).await
-        {
-            return Ok(response?);
-        }
-
-        let mut stop = StopMirrorTopicsRequest {
-            mirror_name: request.mirror_name,
-            dry_run: request.dry_run,
-            switch: request.options,
-            ..StopMirrorTopicsRequest::default()
-        };
-        self.add_implied_fence(&mut stop).await;
-        let has_fence = stop.switch.fence;
-
-        let result = self.switch(stop, Some(request.preparation_id)).await?;
-        Ok(BeginSwitchResponse {
-            is_unprepared: result.is_none(),
-            has_fence,
-            switch: result.unwrap_or_default(),
-            ..BeginSwitchResponse::default()
-        })
-    }
-
-    /// Starts a switch only if the current verdict has no blocker.
-    pub(super) async fn guarded_switch(
+    pub(super) async fn switch_at_coordinator(
         &self,
         request: BeginSwitchRequest,
     ) -> Result<BeginSwitchResponse, CallError> {
         let mirror = &request.mirror_name;
         self.check_mirror_exists(mirror)?;
-        if request.preparation_id != 0 {
-            return Box::pin(self.prepared_switch(request)).await;
-        }
-        if self.configured(mirror).is_none() {
-            return self.switch_at_coordinator(request).await;
-        }
+        self.check_stop_possible(mirror, request.dry_run)?;
 
-        let patterns = parse_patterns(&request.options.patterns)?;
-        let mut names = request.options.names.clone();
-        names.sort();
-        let is_selected = |topic: &str| {
-            names.binary_search_by(|name| (**name).cmp(topic)).is_ok() || patterns.matches(topic)
-        };
-
-        let for_verdict = Depth::Lag.request(Some(mirror), SILENT);
-        let report = self.process.report(for_verdict).await;
-        if !report
-            .mirrors
-            .iter()
-            .any(|verdict| *verdict.mirror == **mirror)
-        {
-            return Err(Refusal::UnknownMirror.into());
+        if !request.is_forwarded {
+            if let Some(obstacle) = self.process.blocked_command(mirror) {
+                return Err(CallError::new(ErrorCode::NETWORK_EXCEPTION, obstacle));
+            }
+            let forwarded = BeginSwitchRequest {
+                is_forwarded: true,
+                ..request.clone()
+            };
+            if let Some(response) = self.states.forward(mirror, &forwarded).await {
+                return Ok(response?);
+            }
         }
-        let mut verdict = SwitchVerdict::of(report, mirror, is_selected);
-        if request.ignore_rights {
-            verdict.ignore_rights();
-        }
-        if let Some(obstacle) = verdict.findings.into_iter().find(Finding::is_blocker) {
-            let message = format!(
-                "the switch is blocked, and nothing was changed: {}",
-                obstacle.in_one_line()
-            );
-            return Err(CallError::new(ErrorCode::POLICY_VIOLATION, message));
-        }
-
-        // While a switch is running, the verdict ignores all blockers. If that switch ends right
-        // now, a real request would start a new one unchecked. So only a dry run is sent, which
-        // reports the running switch.
-        let response = self
-            .fail_over_or_switch(StopMirrorTopicsRequest {
-                mirror_name: Arc::clone(mirror),
-                dry_run: request.dry_run || verdict.switch_runs,
-                switch: request.options,
-                ..StopMirrorTopicsRequest::default()
-            })
-            .await;
-        let has_missed_switch = verdict.switch_runs && !response.switch.was_running;
-        if response.error_code.is_none() && has_missed_switch && !request.dry_run {
-            let message = "the last switch has just ended";
-            return Err(CallError::new(
-                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-                message,
-            ));
-        }
-
-        Ok(BeginSwitchResponse {
-            error_code: response.error_code,
-            error_message: response.error_message,
-            switch: response.switch,
-            ..BeginSwitchResponse::default()
-        })
-    }
-
-    /// Forwards the switch to the coordinator, because this process cannot check it. Only a process
-    /// that has the mirror in its configuration can compute the verdict.
-    async fn switch_at_coordinator(
-        &self,
-        request: BeginSwitchRequest,
-    ) -> Result<BeginSwitchResponse, CallError> {
-        if request.is_forwarded {
-            return Err(Refusal::UnknownMirror.into());
-        }
-
-        let forwarded = BeginSwitchRequest {
-            is_forwarded: true,
-            ..request
-        };
-        let response = self
-            .states
-            .forward(&forwarded.mirror_name, &forwarded)
-            .await;
-        Ok(response.ok_or(Refusal::UnknownMirror)??)
+        self.switch(request).await
     }
 
     pub(super) async fn abandon(
@@ -226,21 +121,23 @@ impl MirrorService {
         let mirror = &request.mirror_name;
         self.check_mirror_exists(mirror)?;
 
-        // Catch up with the state topic first. Otherwise this process might report the result of an
-        // earlier failover, and understate the loss.
-        if !self.states.read_to_end(READ_TIMEOUT).await {
-            let message = "the process has not read the latest records of the state topic yet";
-            return Err(CallError::new(
-                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-                message,
-            ));
-        }
+        // Otherwise this process might report the result of an earlier failover, and understate the
+        // loss.
+        self.catch_up().await?;
 
-        let progress = DescribeStopsResponse {
-            becoming_writable: self.states.model().becoming_writable(mirror),
-            awaiting_restore: self.states.model().awaiting_restore(mirror),
-            ..DescribeStopsResponse::default()
+        let stages = match self.running(mirror) {
+            Some(running) => running.lister.context.stop_stages(),
+            None => self.states.model().stop_stages(mirror, |_| true),
         };
+        let mut progress = DescribeStopsResponse::default();
+        for (topic, stage) in stages {
+            match stage {
+                StopStage::Stopping(..) | StopStage::Releasing => {
+                    progress.becoming_writable.push(topic)
+                }
+                StopStage::Restoring => progress.awaiting_restore.push(topic),
+            }
+        }
         if request.only_progress {
             return Ok(progress);
         }

@@ -5,18 +5,19 @@
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     AbandonSourceRequest, AbandonSourceResponse, BeginSwitchRequest, BeginSwitchResponse,
-    DeleteClusterMirrorRequest, DeleteClusterMirrorResponse, DescribeApplicationsRequest,
-    DescribeApplicationsResponse, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
-    DescribeCopiesRequest, DescribeCopiesResponse, DescribeFollowersRequest,
-    DescribeFollowersResponse, DescribeReadinessRequest, DescribeReadinessResponse,
-    DescribeSignsRequest, DescribeSignsResponse, DescribeStopsRequest, DescribeStopsResponse,
-    FinishMirrorRequest, FinishMirrorResponse, ListClusterMirrorsRequest,
-    ListClusterMirrorsResponse, MirrorResponse, PauseMirrorTopicsRequest,
-    PauseMirrorTopicsResponse, PermitRepairsRequest, PermitRepairsResponse,
-    ReadMirrorStatesRequest, ReadMirrorStatesResponse, RecoverMirrorTopicsRequest,
-    RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
-    StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
-    StopMirrorTopicsResponse, WriteMirrorStatesRequest, WriteMirrorStatesResponse,
+    CancelSwitchRequest, CancelSwitchResponse, DeleteClusterMirrorRequest,
+    DeleteClusterMirrorResponse, DescribeApplicationsRequest, DescribeApplicationsResponse,
+    DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse, DescribeCopiesRequest,
+    DescribeCopiesResponse, DescribeFollowersRequest, DescribeFollowersResponse,
+    DescribeReadinessRequest, DescribeReadinessResponse, DescribeSignsRequest,
+    DescribeSignsResponse, DescribeStopsRequest, DescribeStopsResponse, FinishMirrorRequest,
+    FinishMirrorResponse, ListClusterMirrorsRequest, ListClusterMirrorsResponse, MirrorResponse,
+    PauseMirrorTopicsRequest, PauseMirrorTopicsResponse, PermitRepairsRequest,
+    PermitRepairsResponse, ReadMirrorStatesRequest, ReadMirrorStatesResponse,
+    RecoverMirrorTopicsRequest, RecoverMirrorTopicsResponse, ResumeMirrorTopicsRequest,
+    ResumeMirrorTopicsResponse, StartMirrorTopicsRequest, StartMirrorTopicsResponse,
+    StopMirrorTopicsRequest, StopMirrorTopicsResponse, WriteMirrorStatesRequest,
+    WriteMirrorStatesResponse,
 };
 
 /// Declares the trait and the list of all requests in one place.
@@ -86,6 +87,7 @@ services! {
     optional {
         describe_readiness: DescribeReadinessRequest => DescribeReadinessResponse;
         begin_switch: BeginSwitchRequest => BeginSwitchResponse;
+        cancel_switch: CancelSwitchRequest => CancelSwitchResponse;
         abandon_source: AbandonSourceRequest => AbandonSourceResponse;
         describe_stops: DescribeStopsRequest => DescribeStopsResponse;
         describe_copies: DescribeCopiesRequest => DescribeCopiesResponse;

@@ -2,7 +2,6 @@
 //! for a dry run; `failover::switch` then runs it. In a pair, it first checks that this mirror has
 //! the turn.
 
-use std::collections::BTreeSet;
 use std::slice::from_ref;
 use std::sync::Arc;
 
@@ -12,74 +11,99 @@ use truemirror_domain::failback::planner::WaitCause;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::shard::{Command, Refusal, StopOptions};
 use truemirror_domain::state_topic::commands::PromotionCause;
-use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStart};
+use truemirror_sync::access::left_fences;
+use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_wire::error_code::ErrorCode;
-use truemirror_wire::mirror_rpc::{StopMirrorTopicsRequest, is_for_all};
+use truemirror_wire::mirror_rpc::{BeginSwitchRequest, BeginSwitchResponse, is_for_all};
 use truemirror_wire::switch_record::SwitchResult;
 
 use super::call_error::CallError;
-use super::changes::parse_patterns;
+use super::changes::selection;
 use super::mirror_service::MirrorService;
 
 impl MirrorService {
-    /// Adds the write fence that `shared_address` implies to the request for a switch. It is stored
-    /// with the other options, so a process of any version that resumes the switch sets it too.
-    pub(super) async fn add_implied_fence(&self, request: &mut StopMirrorTopicsRequest) {
-        let options = &mut request.switch;
-        let Some(running) = self
-            .running(&request.mirror_name)
-            .filter(|_| !options.fence)
-        else {
-            return;
-        };
-        // `switch` rejects the request then.
-        let Ok(patterns) = parse_patterns(&options.patterns) else {
-            return;
-        };
-
-        let mirror = &request.mirror_name;
-        let names = BTreeSet::from_iter(&options.names);
-        let mirrored = self.states.model().pick_topics(mirror, |record| {
-            (record.desired != DesiredState::Stopped).then_some(())
-        });
-        let selected = mirrored
-            .into_keys()
-            .filter(|topic| names.contains(topic) || patterns.matches(topic));
-
-        let selected: Vec<_> = selected.collect();
-        options.fence = Box::pin(running.switcher.implies_fence(&selected)).await;
-    }
-
-    /// Returns `None` if the preparation is still running or is no longer valid.
     pub(super) async fn switch(
         &self,
-        request: StopMirrorTopicsRequest,
-        preparation_id: Option<i64>,
-    ) -> Result<Option<SwitchResult>, CallError> {
+        request: BeginSwitchRequest,
+    ) -> Result<BeginSwitchResponse, CallError> {
         let mirror = request.mirror_name;
         let dry_run = request.dry_run;
-        let mut options = request.switch.into_options();
+        let mut options = SwitchOptions {
+            ignore_rights: request.ignore_rights,
+            ..request.options.into_options()
+        };
         options.names.sort();
         options.names.dedup();
-        let names = options.names.clone();
-        let patterns = parse_patterns(&options.patterns)?;
+        let is_selected = selection(&options.names, &options.patterns)?;
 
         self.check_mirror_exists(&mirror)?;
-        if options.timeout.is_zero() || !request.topics.is_empty() || !request.patterns.is_empty() {
-            let message =
-                "a switch request needs a timeout, and must list its topics in the switch field";
-            return Err(CallError::new(ErrorCode::INVALID_REQUEST, message));
+        if options.timeout.is_zero() {
+            return Err(CallError::new(
+                ErrorCode::INVALID_REQUEST,
+                "a switch request needs a timeout",
+            ));
         }
 
         // Only a process that has the mirror in its configuration can run the switch.
         let running = self.running(&mirror).ok_or(Refusal::UnknownMirror)?;
         let switcher = &running.switcher;
-        if !dry_run && !switcher.preparations.confirm(preparation_id) && preparation_id.is_some() {
-            return Ok(None);
+        if request.is_declined {
+            switcher.preparations.decline(request.preparation_id);
+            return Ok(BeginSwitchResponse::default());
         }
 
-        let is_selected =
-            move |name: &Arc<str>| names.binary_search(name).is_ok() || patterns.matches(name);
+        // The fence is stored with the other options, so a process of any version that resumes the
+        // switch sets it too.
+        if !options.fence {
+            let mut mirrored = Vec::from_iter(self.states.model().unstopped_topics(&mirror));
+            mirrored.retain(&is_selected);
+            options.fence = Box::pin(switcher.implies_fence(&mirrored)).await;
+        }
+        let has_fence = options.fence;
+
+        let context = &running.lister.context;
+        let result = self.select_and_begin(context, &mut options, is_selected, dry_run);
+        let mut result = Box::pin(result).await?;
+
+        let result = if result.was_running {
+            Some(result)
+        } else if result.topics.is_empty() {
+            if !dry_run {
+                let warnings = Box::pin(switcher.repeat(&options)).await;
+                result.active = warnings.into_iter().map(Arc::from).collect();
+            }
+            Some(result)
+        } else if !dry_run {
+            Some(result)
+        } else if request.preparation_id == 0 {
+            Some(switcher.dry_run(options, result).await)
+        } else {
+            Box::pin(
+                switcher
+                    .preparations
+                    .poll(request.preparation_id, options, result),
+            )
+            .await
+        };
+        Ok(BeginSwitchResponse {
+            is_unprepared: result.is_none(),
+            has_fence,
+            switch: result.unwrap_or_default(),
+            ..BeginSwitchResponse::default()
+        })
+    }
+
+    /// Records a switch of the selected topics that are still mirrored, unless this is a dry run.
+    async fn select_and_begin(
+        &self,
+        context: &MirrorContext,
+        options: &mut SwitchOptions,
+        is_selected: impl Fn(&Arc<str>) -> bool + Send + Sync + 'static,
+        dry_run: bool,
+    ) -> Result<SwitchResult, CallError> {
+        let mirror = Arc::clone(&context.mirror);
+        self.check_opposite_switch(&mirror, &is_selected).await?;
 
         let pairing = self.states.pairing(&mirror);
         let mut already_switched = Vec::new();
@@ -100,14 +124,21 @@ impl MirrorService {
             .names
             .retain(|name| unrecorded.binary_search(name).is_err());
 
+        let their_commands = pairing
+            .as_ref()
+            .map(|pairing| pairing.records().their_commands());
+        let start = SwitchStart::new(
+            (context.wall_clock_ms)(),
+            &their_commands.unwrap_or_default(),
+        );
         let requested = options.clone();
         let beginning = self.states.decide(&mirror, move |draft, mirror| {
-            draft.begin_switch(mirror, requested, is_selected, dry_run)
+            draft.begin_switch(mirror, requested, is_selected, (!dry_run).then_some(start))
         });
         let selected = beginning
             .await?
             .map_err(|refusal| Refusal::Elsewhere(refusal.to_string().into()))?;
-        let mut result = SwitchResult {
+        let result = SwitchResult {
             id: selected.id,
             was_running: selected.was_running,
             topics: selected.topics,
@@ -124,23 +155,17 @@ impl MirrorService {
             // Record that here only if no switch starts. One that starts records it itself, when it
             // stops mirroring its topics.
             let is_for_all = result.topics.is_empty() && is_for_all(&options.patterns);
-            self.record_switch(pairing, already_switched, is_for_all)
+            self.record_switch(pairing, already_switched.clone(), is_for_all)
                 .await?;
-        }
 
-        if !dry_run && !result.was_running && result.topics.is_empty() {
-            let warnings = Box::pin(switcher.repeat(&options)).await;
-            result.active = warnings.into_iter().map(Arc::from).collect();
-            return Ok(Some(result));
+            // The opposite switch may have fenced these topics before its process was lost.
+            let fenced = pairing.their_fences();
+            already_switched.retain(|topic| fenced.contains_key(topic));
+            if !already_switched.is_empty() {
+                left_fences::lift(context, already_switched).await?;
+            }
         }
-        if !dry_run || result.was_running || result.topics.is_empty() {
-            return Ok(Some(result));
-        }
-
-        if let Some(id) = preparation_id {
-            return Ok(Box::pin(switcher.preparations.poll(id, options, result)).await);
-        }
-        Ok(Some(switcher.dry_run(options, result).await))
+        Ok(result)
     }
 
     /// Records the switch command in the state topic for the topics that are already active on the

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::reasons::Reason;
-use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
+use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStart, SwitchStep, SwitchValue};
 
 use super::schema::wire_struct;
 
@@ -23,6 +23,10 @@ wire_struct! {
         raise_epochs: bool [0..],
         /// The time until the switch is aborted, in milliseconds.
         timeout_ms: i64 [0..],
+    }
+    tagged {
+        /// Missing permissions of applications do not block the switch.
+        0 => ignore_rights: bool [0..],
     }
 }
 
@@ -45,6 +49,12 @@ wire_struct! {
         warnings: Vec<Arc<str>> [0..],
         /// The source has partitions that are not mirrored yet.
         lacks_partitions: bool [0..],
+    }
+    tagged {
+        /// When the switch was confirmed, in milliseconds since 1970, or 0.
+        0 => start_time_ms: i64 [0..],
+        /// The highest generation of the commands that had made the source active by then.
+        1 => source_generation: i64 [0..],
     }
 }
 
@@ -82,6 +92,7 @@ impl SwitchOptionsFields {
             patterns: options.patterns.clone(),
             fence: options.fence,
             raise_epochs: options.raise_epochs,
+            ignore_rights: options.ignore_rights,
             timeout_ms: millis(options.timeout),
         }
     }
@@ -92,6 +103,7 @@ impl SwitchOptionsFields {
             patterns: self.patterns,
             fence: self.fence,
             raise_epochs: self.raise_epochs,
+            ignore_rights: self.ignore_rights,
             timeout: duration(self.timeout_ms),
         }
     }
@@ -108,6 +120,8 @@ impl SwitchFields {
             reason: value.reason.clone(),
             warnings: value.warnings.clone(),
             lacks_partitions: value.lacks_partitions,
+            start_time_ms: value.start.map_or(0, |start| start.time_ms),
+            source_generation: value.start.map_or(0, |start| start.source_generation),
         })
     }
 
@@ -123,6 +137,10 @@ impl SwitchFields {
             reason: self.reason,
             warnings: self.warnings,
             lacks_partitions: self.lacks_partitions,
+            start: (self.start_time_ms != 0).then_some(SwitchStart {
+                time_ms: self.start_time_ms,
+                source_generation: self.source_generation,
+            }),
         };
         (value.id > 0).then_some(value)
     }

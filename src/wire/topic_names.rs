@@ -101,6 +101,7 @@ untranslated! {
 untranslated! {
     mirror_rpc::AbandonSourceRequest,
     mirror_rpc::BeginSwitchRequest,
+    mirror_rpc::CancelSwitchRequest,
     mirror_rpc::DeleteClusterMirrorRequest,
     mirror_rpc::DescribeApplicationsRequest,
     mirror_rpc::DescribeClusterMirrorsRequest,

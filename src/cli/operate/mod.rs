@@ -6,6 +6,7 @@
 //! A command that fails without returning an error has already printed the reason.
 
 mod arguments;
+pub(crate) mod cancel;
 mod change;
 pub(crate) mod command_report;
 mod confirmation;
@@ -36,6 +37,7 @@ use self::connection::members::gather;
 pub use self::connection::server::{OperateError, ServerArgs, duration};
 use self::connection::server::{Server, ensure_accepted};
 pub use self::failover::fail_over;
+pub(crate) use self::failover::print_cancelled;
 pub use self::inspect::describe::describe;
 use self::output::console::print;
 pub use self::output::summary::{CommandSummary, Outcome};

@@ -33,6 +33,7 @@ use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::status::PairStatus;
 use truemirror_domain::topics::read_only::is_probe;
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
+use truemirror_kafka::membership::described::describe_members;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::is_for_all;
 
@@ -547,6 +548,12 @@ impl Pairing {
             .await
             .ok()?
             .ok()
+    }
+
+    /// True if the source confirms that the `group` of truemirror's processes has no member there.
+    pub async fn has_no_process_there(&self, group: &Arc<str>) -> bool {
+        let members = timeout(TIMEOUT, describe_members(&self.source, group)).await;
+        members.is_ok_and(|members| members.is_some_and(|members| members.is_empty()))
     }
 
     /// Those of `topics` that exist on the source now; `None` if the request fails or times out.

@@ -14,5 +14,6 @@ pub mod permissions;
 pub mod producer_ids;
 pub mod result;
 pub mod source_liveness;
+pub mod stop_stage;
 pub mod switch;
 pub mod waiting_consumers;

@@ -28,7 +28,7 @@ use crate::reasons::Reason;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep};
 use crate::types::TopicPartition;
 
-/// How long the slow facts of a switch stay valid, such as permissions and validated configs.
+/// After this time, a switch repeats all the slow work of its preparation.
 pub const PREPARATION_LIFETIME: Duration = Duration::from_secs(300);
 
 /// How long the `Check` step waits for the transactions that were open at its start to end, and for
@@ -71,7 +71,7 @@ pub type Logs = BTreeMap<TopicPartition, SwitchEnds>;
 pub enum Event {
     /// All partitions are MIRRORING and have these ends. The requests were sent at `asked_at`.
     Read { asked_at: Duration, logs: Logs },
-    /// The switch is prepared, and truemirror has the required permissions.
+    /// Nothing blocks the switch, and it is prepared.
     Allowed,
     /// Every broker of the source denies writes.
     Fenced,
@@ -95,8 +95,8 @@ pub enum SwitchAction {
     Read,
     /// Read them after a pause.
     ReadLater,
-    /// Prepare the switch, and check that truemirror has the permissions for it.
-    CheckPermissions,
+    /// Check that nothing blocks the switch, and do its slow work.
+    Prepare,
     /// Deny writes at the source.
     Fence,
     /// Sync the final consumer offsets.
@@ -345,7 +345,7 @@ impl Progress {
             }
             (None, None) => {
                 self.reason = None;
-                return SwitchAction::CheckPermissions;
+                return SwitchAction::Prepare;
             }
         };
 
@@ -527,7 +527,7 @@ mod tests {
             assert_eq!(read(&mut switch, 0, [5, 10, 5]), SwitchAction::ReadLater);
             let action = read(&mut switch, 5_000, ends);
             match refusal {
-                None => assert_eq!(action, SwitchAction::CheckPermissions),
+                None => assert_eq!(action, SwitchAction::Prepare),
                 Some(words) => assert!(gives_up(&action, words), "{action:?}"),
             }
         }
@@ -541,10 +541,7 @@ mod tests {
             (9_000, 11, SwitchAction::ReadLater),
         ] {
             let mut switch = progress(Check, false);
-            assert_eq!(
-                read(&mut switch, 0, [10; 3]),
-                SwitchAction::CheckPermissions
-            );
+            assert_eq!(read(&mut switch, 0, [10; 3]), SwitchAction::Prepare);
             assert_eq!(switch.on(Event::Allowed, ms(at)), SwitchAction::Read);
             assert_eq!(read(&mut switch, at, [end; 3]), action, "{at} {end}");
         }
@@ -567,10 +564,7 @@ mod tests {
             let logs = [(TopicPartition::new("t", 0), ends)].into();
             switch.count_earlier_quiet(logs, ms(quiet_for), ms(0));
 
-            assert_eq!(
-                read(&mut switch, 0, [end; 3]),
-                SwitchAction::CheckPermissions
-            );
+            assert_eq!(read(&mut switch, 0, [end; 3]), SwitchAction::Prepare);
             assert_eq!(switch.on(Event::Allowed, ms(0)), SwitchAction::Read);
             assert_eq!(read(&mut switch, 0, [end; 3]), action, "{quiet_for} {end}");
         }
@@ -579,10 +573,7 @@ mod tests {
     #[test]
     fn a_switch_always_waits_briefly_after_setting_the_write_fence() {
         let mut switch = progress(Check, true);
-        assert_eq!(
-            read(&mut switch, 0, [10; 3]),
-            SwitchAction::CheckPermissions
-        );
+        assert_eq!(read(&mut switch, 0, [10; 3]), SwitchAction::Prepare);
         assert_eq!(switch.on(Event::Allowed, ms(9_000)), SwitchAction::Fence);
         assert_eq!(switch.on(Event::Fenced, ms(9_000)), SwitchAction::Read);
 

@@ -5,9 +5,12 @@
 use std::sync::Arc;
 
 use super::{Command, Draft, Shard, StopOptions};
+use crate::reasons::Reason;
 use crate::state_topic::notes::{Note, NoteKind};
 use crate::state_topic::state::DesiredState;
-use crate::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue, fit_into_record};
+use crate::state_topic::switch::{
+    SwitchOptions, SwitchStart, SwitchStep, SwitchValue, fit_into_record,
+};
 use crate::state_topic::values::TopicValue;
 
 /// The topics that a request for a switch selects.
@@ -60,13 +63,13 @@ impl Shard {
 
 impl Draft<'_> {
     /// Begins a switch of the topics that `is_selected` selects, or finds the running switch that has
-    /// them. A mirror runs one switch at a time.
+    /// them. A mirror runs one switch at a time. A dry run has no `start`.
     pub fn begin_switch(
         &mut self,
         mirror: &Arc<str>,
         options: SwitchOptions,
         is_selected: impl Fn(&Arc<str>) -> bool,
-        dry_run: bool,
+        start: Option<SwitchStart>,
     ) -> Result<Selected, SwitchRefusal> {
         if let Some(topic) = options
             .names
@@ -101,12 +104,13 @@ impl Draft<'_> {
             return Err(SwitchRefusal::TooManyNames);
         }
 
-        if !dry_run && !selected.topics.is_empty() {
+        if start.is_some() && !selected.topics.is_empty() {
             selected.id = last.map_or(0, |last| last.id).saturating_add(1);
             let value = SwitchValue {
                 id: selected.id,
                 options,
                 topics: selected.topics.clone(),
+                start,
                 ..SwitchValue::default()
             };
             self.put_switch(mirror, value);
@@ -155,6 +159,22 @@ impl Draft<'_> {
             self.put_switch(mirror, value);
         }
         is_current
+    }
+
+    /// Aborts the switch `id`, unless it has passed its point of no return. The process that runs it
+    /// then removes its write fence.
+    pub fn cancel_switch(&mut self, mirror: &Arc<str>, id: i32, reason: Reason, now_ms: i64) {
+        let recorded = self.switch(mirror).cloned();
+        let Some(mut switch) =
+            recorded.filter(|switch| switch.id == id && switch.step < SwitchStep::Stop)
+        else {
+            return;
+        };
+
+        switch.spend(switch.age(now_ms).saturating_sub(switch.time()));
+        switch.step = SwitchStep::GivingUp;
+        switch.reason = Some(Arc::new(reason));
+        self.put_switch(mirror, switch);
     }
 
     /// Stops the mirroring of all topics of a switch that is still at the step `from`. Returns
@@ -252,7 +272,8 @@ mod tests {
             draft.remember_mirror(&m, &"source".into(), false, 1);
             draft.begin_topic(&m, &"a".into());
             draft.begin_topic(&m, &"b".into());
-            let begun = draft.begin_switch(&m, SwitchOptions::default(), |_| true, !begins);
+            let start = begins.then(SwitchStart::default);
+            let begun = draft.begin_switch(&m, SwitchOptions::default(), |_| true, start);
             assert_eq!(begun.unwrap().id, i32::from(begins));
             for (offset, record) in (0..).zip(draft.finish()) {
                 shard.apply(offset, record);
@@ -266,13 +287,14 @@ mod tests {
     fn the_same_request_joins_a_running_switch_and_a_different_one_is_rejected() {
         let (shard, m, _) = switching();
         let mut draft = Draft::new(&shard);
-        let same = draft.begin_switch(&m, SwitchOptions::default(), |_| true, false);
+        let start = Some(SwitchStart::default());
+        let same = draft.begin_switch(&m, SwitchOptions::default(), |_| true, start);
         assert!(same.is_ok_and(|same| same.was_running && same.id == 1));
         let other = SwitchOptions {
             names: vec!["a".into()],
             ..SwitchOptions::default()
         };
-        assert!(draft.begin_switch(&m, other, |_| true, false).is_err());
+        assert!(draft.begin_switch(&m, other, |_| true, start).is_err());
         assert!(draft.finish().is_empty());
     }
 
@@ -294,6 +316,23 @@ mod tests {
         records.retain(|record| record.key.is_state());
         assert!(matches!(records[0].key, StateKey::Mirror { .. }));
         assert_eq!(records.len(), 3);
+    }
+
+    #[test]
+    fn a_switch_can_be_cancelled_only_before_its_stop() {
+        let (shard, m, value) = switching();
+        for (has_stopped, id, step) in [
+            (false, 1, SwitchStep::GivingUp),
+            (false, 2, SwitchStep::Check),
+            (true, 1, SwitchStep::Stop),
+        ] {
+            let mut draft = Draft::new(&shard);
+            if has_stopped {
+                assert!(draft.stop_switch(&m, value.step, value.clone(), STOP, None));
+            }
+            draft.cancel_switch(&m, id, Reason::without_code("cancelled"), 0);
+            assert_eq!(draft.switch(&m).unwrap().step, step);
+        }
     }
 
     #[test]

@@ -1,9 +1,12 @@
 //! The state record of a switch: its topics, its options, its current step and the time each step
 //! took. Any process can continue a switch from this record.
 
-use crate::reasons::Reason;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+use super::commands::{Commands, Scope};
+use crate::reasons::Reason;
 
 /// The steps of a switch, in order. A switch can be aborted (given up) before [`SwitchStep::Stop`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,8 +100,34 @@ pub struct SwitchOptions {
     pub fence: bool,
     /// The switch raises the destination's leader epochs above the source's.
     pub raise_epochs: bool,
+    /// Missing permissions of applications do not block the switch.
+    pub ignore_rights: bool,
     /// The switch is aborted if it has not reached the step `Stop` after this time.
     pub timeout: Duration,
+}
+
+/// The moment at which a switch was confirmed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SwitchStart {
+    /// Milliseconds since 1970.
+    pub time_ms: i64,
+    /// The highest generation of the commands that had made the source active by then.
+    pub source_generation: i64,
+}
+
+impl SwitchStart {
+    /// `at_source` are the command records of the source's site.
+    pub fn new(time_ms: i64, at_source: &BTreeMap<Scope, Commands>) -> Self {
+        let generations = at_source.values().filter_map(own_generation);
+        Self {
+            time_ms,
+            source_generation: generations.max().unwrap_or(0),
+        }
+    }
+}
+
+fn own_generation(commands: &Commands) -> Option<i64> {
+    commands.own.map(|_| commands.generation())
 }
 
 /// The running or the last switch of a mirror.
@@ -122,6 +151,8 @@ pub struct SwitchValue {
     /// The source has partitions that are not mirrored yet. While this is set, all processes
     /// refresh the metadata of both clusters more often.
     pub lacks_partitions: bool,
+    /// `None` if version 0.7.0 or an earlier one has written the record.
+    pub start: Option<SwitchStart>,
 }
 
 /// True if these names fit into the record of a switch, which must fit into one batch of the state
@@ -152,6 +183,33 @@ impl SwitchValue {
         times.fold(Duration::ZERO, Duration::saturating_add)
     }
 
+    /// The time since the confirmation, including any time in which no process ran the switch. An
+    /// unknown time counts as too long while the switch can still be aborted.
+    pub fn age(&self, now_ms: i64) -> Duration {
+        let by_clock = match self.start {
+            Some(start) => {
+                let millis = now_ms.saturating_sub(start.time_ms);
+                Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+            }
+            None if self.step < SwitchStep::Stop => self.options.timeout,
+            None => Duration::ZERO,
+        };
+        by_clock.max(self.time())
+    }
+
+    /// True if a command since the confirmation has chosen the source for one of the topics.
+    /// `at_source` are the command records of the source's site.
+    pub fn is_overtaken_by(&self, at_source: &BTreeMap<Scope, Commands>) -> bool {
+        let Some(start) = self.start else {
+            return false;
+        };
+
+        at_source.iter().any(|(scope, commands)| {
+            own_generation(commands).is_some_and(|generation| generation > start.source_generation)
+                && matches!(scope, Scope::Topic(topic) if self.has(topic))
+        })
+    }
+
     /// Adds time to the current step.
     pub fn spend(&mut self, time: Duration) {
         self.took.resize(SwitchStep::ALL.len(), Duration::ZERO);
@@ -169,5 +227,64 @@ impl SwitchValue {
             reason.unwrap_or_default()
         );
         (!self.step.is_over()).then_some(words)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state_topic::commands::{Promotion, PromotionCause};
+
+    fn failover(topic: &str, time_ms: i64) -> (Scope, Commands) {
+        let own = Promotion {
+            time_ms,
+            cause: PromotionCause::Failover,
+            later_turn: None,
+        };
+        let commands = Commands {
+            own: Some(own),
+            ..Commands::default()
+        };
+        (Scope::Topic(topic.into()), commands)
+    }
+
+    #[test]
+    fn only_a_later_command_for_one_of_its_topics_overtakes_a_switch() {
+        let switch = SwitchValue {
+            topics: vec!["orders".into()],
+            start: Some(SwitchStart::new(0, &[failover("orders", 10)].into())),
+            ..SwitchValue::default()
+        };
+
+        for (topic, time_ms, overtakes) in [
+            ("orders", 10, false),
+            ("orders", 11, true),
+            ("other", 11, false),
+        ] {
+            let at_source = [failover(topic, time_ms)].into();
+            assert_eq!(switch.is_overtaken_by(&at_source), overtakes);
+        }
+    }
+
+    #[test]
+    fn the_age_of_a_switch_includes_the_time_without_a_process() {
+        let seconds = Duration::from_secs;
+        let began = Some(SwitchStart::default());
+        for (start, step, now_ms, age) in [
+            (began, SwitchStep::Quiet, 90_000, 90),
+            // The clock of another host may be behind.
+            (began, SwitchStep::Quiet, -5_000, 2),
+            (None, SwitchStep::Quiet, 0, 30),
+            (None, SwitchStep::Writable, 0, 2),
+        ] {
+            let mut switch = SwitchValue {
+                start,
+                step,
+                took: vec![seconds(2)],
+                ..SwitchValue::default()
+            };
+            switch.options.timeout = seconds(30);
+            assert_eq!(switch.age(now_ms), seconds(age));
+        }
     }
 }

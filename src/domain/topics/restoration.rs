@@ -15,7 +15,7 @@ use crate::state_topic::retention::{RETENTION_LIMITS, RETENTION_MS, Retention};
 pub type Rejections = BTreeMap<Arc<str>, Arc<str>>;
 
 /// The configs of a mirrored topic, as the state topic records them.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedConfigs {
     /// The values that the overridden configs get back.
     pub restored: Vec<ConfigChange>,

@@ -13,7 +13,7 @@ use truemirror_domain::failover::switch::Event;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_kafka::offsets::transactions::{describe_wait, open_transactions};
-use truemirror_readiness::{Inspector, Measured};
+use truemirror_readiness::{Finding, Inspector, Measured};
 use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::groups::{SwitchRound, SwitchRounds, late_groups};
 use truemirror_sync::jobs::RoundError;
@@ -84,7 +84,8 @@ impl Switcher {
         };
 
         let topics: BTreeSet<_> = topics.iter().cloned().collect();
-        groups.copy(topics).await.map_err(event_from_sync_error)
+        let round = groups.copy(topics).await;
+        round.map_err(|error| event_from_sync_error("consumer offsets", error))
     }
 
     /// Returns warnings about those of these sorted topics whose leader epochs `--raise-epochs`
@@ -125,9 +126,7 @@ impl Switcher {
             .await
         {
             None => Ok(()),
-            Some(finding) if finding.is_blocker() => Err(Event::Blocker(
-                format!("{}\nto do: {}", finding.text, finding.remedy).into(),
-            )),
+            Some(finding) if finding.is_blocker() => Err(blocker_of(&finding)),
             Some(finding) => Err(Event::Waiting(finding.text.replace('\n', ": "))),
         }
     }
@@ -186,15 +185,19 @@ impl Switcher {
     }
 }
 
-/// Converts a failed offset sync into the event that makes the switch wait or abort.
-pub(super) fn event_from_sync_error(error: RoundError) -> Event {
+pub(super) fn blocker_of(finding: &Finding) -> Event {
+    Event::Blocker(format!("{}\nto do: {}", finding.text, finding.remedy).into())
+}
+
+/// Converts a failed sync of `subject` into the event that makes the switch wait or abort.
+pub(super) fn event_from_sync_error(subject: &str, error: RoundError) -> Event {
     match error {
         RoundError::Unreached(what) => {
             Event::Waiting(format!("a broker did not respond to a request for {what}"))
         }
         RoundError::Retriable(reason) => Event::Waiting(reason),
         RoundError::Failed(reason) | RoundError::AlreadyLogged(reason) => {
-            Event::Blocker(format!("consumer offsets cannot be synced: {reason}").into())
+            Event::Blocker(format!("{subject} cannot be synced: {reason}").into())
         }
     }
 }

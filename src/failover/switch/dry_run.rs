@@ -80,11 +80,12 @@ impl Switcher {
             let asked_at = begun.elapsed();
             let doing = async {
                 match (&task, check) {
-                    (SwitchAction::CheckPermissions, Check::DryRun) => {
+                    (SwitchAction::Prepare, Check::DryRun) => {
                         self.check_permissions(topics, options).await?;
                         self.validate_final_configs(topics, options).await?;
                     }
-                    (SwitchAction::CheckPermissions, Check::Preparation) => {
+                    (SwitchAction::Prepare, Check::Preparation) => {
+                        self.check_permissions(topics, options).await?;
                         prepared = Some(self.prepare(topics, options).await?);
                     }
                     _ => {

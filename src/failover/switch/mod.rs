@@ -8,6 +8,7 @@ mod context;
 mod dry_run;
 mod ends;
 mod final_configs;
+mod ground;
 mod implied_fence;
 mod last_rounds;
 mod late_records;
@@ -17,6 +18,7 @@ mod preparations;
 mod preparer;
 mod prerequisites;
 mod run;
+mod settings;
 mod share_groups;
 mod states;
 
@@ -28,7 +30,7 @@ use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 
 pub use self::context::Switcher;
 pub use self::preparations::Preparations;
-use self::run::{Interrupted, SwitchClock, SwitchRun};
+use self::run::{Interrupted, SwitchRun};
 
 /// The pause before an interrupted switch resumes from its switch record.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -39,7 +41,7 @@ impl Switcher {
     pub async fn run(self) {
         let job = SwitchJob {
             switcher: &self,
-            clock: None,
+
             warned_switch_id: 0,
         };
         repeat(self.context(), job).await;
@@ -49,28 +51,19 @@ impl Switcher {
 /// Runs the recorded switch of a mirror whenever this process coordinates the mirror.
 struct SwitchJob<'s> {
     switcher: &'s Switcher,
-    /// Measures the duration of the latest switch. It is kept when the switch is interrupted, so
-    /// that the interruption counts towards the switch's timeout too.
-    clock: Option<SwitchClock>,
     /// The ID of the last switch for which `warn_of_fence` has logged its warning. IDs start at 1.
     warned_switch_id: i32,
 }
 
 impl SwitchJob<'_> {
     /// Resumes the switch from its record, and runs it to the end.
-    async fn resume(&mut self) -> Result<(), Interrupted> {
+    async fn resume(&self) -> Result<(), Interrupted> {
         let context = self.switcher.context();
         let Some(switch) = context.states.switch_here(&context.mirror).await? else {
             return Ok(());
         };
 
-        let clock = match self.clock {
-            Some(clock) if clock.switch_id == switch.id => clock,
-            _ => SwitchClock::start(&switch),
-        };
-        self.clock = Some(clock);
-
-        SwitchRun::new(self.switcher, clock, switch).finish().await
+        SwitchRun::new(self.switcher, switch).finish().await
     }
 
     /// Called when this process can no longer update the switch record. Warns, once for each

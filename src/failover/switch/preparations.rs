@@ -1,15 +1,18 @@
 //! The preparation of a switch that its operator has not confirmed yet. The command asks for it, and
 //! polls until it is done. It lives only in the memory of the process that coordinates the mirror,
 //! so one that nobody confirms leaves nothing behind, and hides nothing from `status`.
+//!
+//! A preparation only makes the switch fast. The switch reads all its facts again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use truemirror_domain::failover::switch::{Logs, PREPARATION_LIFETIME};
-use truemirror_domain::state_topic::retention::Retention;
+use truemirror_domain::topics::restoration::RecordedConfigs;
+
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_wire::switch_record::SwitchResult;
 
@@ -23,8 +26,10 @@ pub struct Preparations(Arc<watch::Sender<Option<Preparation>>>);
 
 #[derive(Clone, Debug)]
 pub(super) struct Preparation {
-    /// The command chooses it.
+    /// The number that the command has chosen for which the preparation began.
     pub(super) id: i64,
+    /// The numbers of all commands that share the preparation.
+    commands: BTreeSet<i64>,
     pub(super) options: SwitchOptions,
     /// The response to the command. It gets the blocker and the active clients.
     pub(super) result: SwitchResult,
@@ -36,10 +41,7 @@ pub(super) struct Preparation {
 #[derive(Clone, Debug)]
 pub(super) struct Prepared {
     pub(super) at: Instant,
-    /// The topics whose final configs were validated, sorted.
-    pub(super) topics: Vec<Arc<str>>,
-    /// The source's retention before its configs were synced.
-    pub(super) retentions: BTreeMap<Arc<str>, Retention>,
+    pub(super) settings: SyncedSettings,
     /// They are reported only if the switch reaches its stop.
     pub(super) warnings: Vec<String>,
 }
@@ -47,6 +49,23 @@ pub(super) struct Prepared {
 impl Prepared {
     pub(super) fn is_valid(&self) -> bool {
         self.at.elapsed() < PREPARATION_LIFETIME
+    }
+}
+
+/// What the syncs for one switch have achieved.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SyncedSettings {
+    /// When the last complete sync began. `None` if it does not count any more.
+    pub(super) began_at: Option<Instant>,
+    /// The values to restore that the destination has accepted in a validation.
+    pub(super) validated: BTreeMap<Arc<str>, RecordedConfigs>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl SyncedSettings {
+    /// Makes the next sync due, because the switch was confirmed or has more topics.
+    pub(super) const fn outdate(&mut self) {
+        self.began_at = None;
     }
 }
 
@@ -65,61 +84,66 @@ pub(super) struct Quiet {
 }
 
 impl Preparations {
-    /// Starts the preparation `id` unless it has begun. Returns `None` while it is running.
+    /// Starts a preparation for the command `id`, or joins the running one of the same switch. That
+    /// of another switch may end first. Returns `None` until there is a result.
     pub async fn poll(
         &self,
         id: i64,
         options: SwitchOptions,
         result: SwitchResult,
     ) -> Option<SwitchResult> {
-        if !self.has(id) {
-            self.0.send_replace(Some(Preparation {
-                id,
-                options,
-                result,
-                is_running: true,
-                facts: None,
-            }));
-        }
+        self.0.send_modify(|latest| match latest {
+            Some(latest) if latest.commands.contains(&id) => {}
+            Some(latest) if latest.is_running => {
+                latest
+                    .commands
+                    .extend((latest.options == options).then_some(id));
+            }
+            // An earlier result may have a blocker that is gone, so the work is repeated. Little is
+            // left of it, and the earlier commands keep their share.
+            _ => {
+                let earlier = latest.take().filter(|earlier| earlier.options == options);
+                let (mut commands, facts) = earlier
+                    .map(|earlier| (earlier.commands, earlier.facts))
+                    .unwrap_or_default();
+                commands.insert(id);
+                *latest = Some(Preparation {
+                    id,
+                    commands,
+                    options,
+                    result,
+                    is_running: true,
+                    facts,
+                });
+            }
+        });
 
         let mut latest = self.watch();
         let has_ended =
-            |latest: &Option<Preparation>| latest.as_ref().is_some_and(|latest| !latest.is_running);
+            |latest: &Option<Preparation>| latest.as_ref().is_none_or(|latest| !latest.is_running);
         let ended = timeout(POLL_TIMEOUT, latest.wait_for(has_ended))
             .await
             .ok()?
             .ok()?;
         ended
             .as_ref()
-            .filter(|ended| ended.id == id)
+            .filter(|ended| ended.commands.contains(&id))
             .map(|ended| ended.result.clone())
     }
 
-    /// Called before a switch begins. Returns true if the preparation `id` is valid. Any other
-    /// preparation is dropped, because this switch must not rely on it.
-    pub fn confirm(&self, id: Option<i64>) -> bool {
+    /// The command `id` will not confirm. The preparation ends unless another command shares it.
+    pub fn decline(&self, id: i64) {
         self.0.send_modify(|latest| {
-            latest.take_if(|latest| {
-                let is_valid = latest
-                    .facts
-                    .as_ref()
-                    .is_some_and(|facts| facts.prepared.is_valid());
-                Some(latest.id) != id || !is_valid
-            });
+            latest.take_if(|latest| latest.commands.remove(&id) && latest.commands.is_empty());
         });
-        self.0.borrow().is_some()
     }
 
+    /// Ends the preparation, because a switch begins. Returns its facts if they help that switch.
     pub(super) fn take(&self, options: &SwitchOptions) -> Option<Facts> {
         let latest = self.0.send_replace(None)?;
-        latest.facts.filter(|_| latest.options == *options)
-    }
-
-    fn has(&self, id: i64) -> bool {
-        self.0
-            .borrow()
-            .as_ref()
-            .is_some_and(|latest| latest.id == id)
+        latest
+            .facts
+            .filter(|facts| latest.options == *options && facts.prepared.is_valid())
     }
 
     pub(super) fn watch(&self) -> watch::Receiver<Option<Preparation>> {

@@ -1,6 +1,7 @@
 //! The task that carries out the requested `preparations`, and then watches the source while the
 //! operator stops the clients.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -49,10 +50,9 @@ impl Switcher {
             mut result,
             ..
         } = requested;
-        let checked = self
-            .run_check(&result.topics, &options, Check::Preparation)
-            .await;
-        result.active = self.describe_clients(&result.topics, &options).await;
+        let topics = result.topics.clone();
+        let checked = self.run_check(&topics, &options, Check::Preparation).await;
+        result.active = self.describe_clients(&topics, &options).await;
         result.obstacle = checked
             .as_ref()
             .err()
@@ -70,17 +70,20 @@ impl Switcher {
 
         // A switch with a fence does not wait for quiet.
         if let Some(prepared) = prepared.filter(|_| !options.fence) {
-            self.watch_quiet(id, &prepared, &options).await;
+            self.watch_quiet(id, &prepared, &topics, &options).await;
         }
     }
 
     /// Keeps track of when the source has last received a record, so that the quiet that the switch
     /// needs passes while the operator confirms. The switch compares the ends with its own reads.
-    async fn watch_quiet(&self, id: i64, prepared: &Prepared, options: &SwitchOptions) {
-        let Ok(partitions) = self
-            .list_partitions(&prepared.topics, &options.patterns)
-            .await
-        else {
+    async fn watch_quiet(
+        &self,
+        id: i64,
+        prepared: &Prepared,
+        topics: &[Arc<str>],
+        options: &SwitchOptions,
+    ) {
+        let Ok(partitions) = self.list_partitions(topics, &options.patterns).await else {
             return;
         };
 

@@ -1,34 +1,71 @@
-//! The slow work of a switch, which it does while the clients still run: it checks that both
-//! clusters will allow each step, and syncs everything once, so that little is left to do later. It
-//! creates no fence, and does not stop mirroring.
+//! What a switch does while the clients still run: it checks that nothing blocks it, and syncs
+//! everything once, so that little is left to do later. It creates no fence, and does not stop
+//! mirroring.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::time::Instant;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_domain::failover::switch::Event;
-use truemirror_domain::state_topic::retention::Retention;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::status::JobName;
-use truemirror_kafka::admin::effective;
-use truemirror_kafka::cluster::Lane;
-use truemirror_readiness::Measured;
-use truemirror_sync::configs::final_changes::FinalChanges;
-use truemirror_sync::jobs::Jobs;
+use truemirror_readiness::{Depth, Finding, Measured, Report, SwitchVerdict};
 
-use super::context::Switcher;
-use super::ends::ask_source;
-use super::last_rounds::check_failures;
-use super::preparations::Prepared;
+use super::context::{Switcher, blocker_of};
+use super::preparations::{Prepared, SyncedSettings};
 use crate::epochs::missing_election_permission;
 
-/// After this time, the source's retention is read again before the stop. If a raise were missed,
-/// the destination would delete records that their owner wants to keep.
-const RETENTION_LIFETIME: Duration = Duration::from_secs(10);
-
 impl Switcher {
+    /// Checks that nothing blocks the switch of these sorted topics now. Every topic passes this
+    /// after the confirmation, and before it is fenced. Changes nothing.
+    #[truemirror_host::boxed]
+    pub(super) async fn admit(
+        &self,
+        topics: &[Arc<str>],
+        options: &SwitchOptions,
+    ) -> Result<(), Event> {
+        let (permissions, blocker) = tokio::join!(
+            self.check_permissions(topics, options),
+            self.find_blocker(topics, options),
+        );
+        match blocker {
+            Some(finding) if finding.is(Code::ClusterSilent) => {
+                Err(Event::Unresponsive(finding.text.replace('\n', ": ")))
+            }
+            Some(finding) => Err(blocker_of(&finding)),
+            None => permissions,
+        }
+    }
+
+    /// The first blocker that `truemirror status` has for these sorted topics. Logs and groups are
+    /// left out, because the switch compares them itself.
+    async fn find_blocker(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Option<Finding> {
+        let measured = Measured::default();
+        let mut mirrors = self
+            .inspector
+            .inspect(Depth::Findings, SILENT, &measured)
+            .await;
+
+        // While a switch runs, a verdict ignores all blockers, but this is that switch.
+        for verdict in &mut mirrors {
+            verdict
+                .findings
+                .retain(|finding| !finding.is(Code::SwitchRuns));
+        }
+        let report = Report {
+            mirrors,
+            ..Report::default()
+        };
+
+        let is_selected = |topic: &str| topics.binary_search_by(|own| (**own).cmp(topic)).is_ok();
+        let mut verdict = SwitchVerdict::of(report, &self.context().mirror, is_selected);
+        if options.ignore_rights {
+            verdict.ignore_rights();
+        }
+        verdict.findings.into_iter().find(Finding::is_blocker)
+    }
     /// Checks the permissions for the write fence and for leader elections. Changes nothing.
     pub(super) async fn check_permissions(
         &self,
@@ -56,71 +93,29 @@ impl Switcher {
         topics: &[Arc<str>],
         options: &SwitchOptions,
     ) -> Result<Prepared, Event> {
-        self.check_permissions(topics, options).await?;
+        let mut settings = SyncedSettings::default();
 
-        // The last sync of the configs can change the values to restore, so it precedes their
-        // validation.
-        let configs = async {
-            let retentions = self.read_retentions(topics).await?;
-            let topic_set = topics.iter().cloned().collect();
-            self.configs.clone().last_round(&topic_set).await;
-            self.validate_final_configs(topics, options).await?;
-            Ok(retentions)
-        };
         // While clients run, some offsets always wait for the next round. Only an error counts.
         let offsets = async {
             self.sync_offsets(topics).await?;
             self.check_before_stop(topics, &Measured::default()).await
         };
-        let (retentions, ()) = tokio::try_join!(Box::pin(configs), Box::pin(offsets))?;
+        tokio::try_join!(
+            self.sync_settings(topics, options, &mut settings),
+            Box::pin(offsets)
+        )?;
 
-        let (mut warnings, mut failed_jobs) = tokio::join!(
-            Box::pin(self.losses(topics)),
-            self.context().jobs.last_rounds(&Jobs::OF_SETTINGS)
-        );
         // The ACLs are synced again before the stop, and a failure is judged then.
-        failed_jobs.remove(&JobName::Acls);
-        check_failures(failed_jobs, &mut warnings)?;
+        let (mut warnings, _) = tokio::join!(
+            Box::pin(self.losses(topics)),
+            self.context().jobs.last_rounds(&[JobName::Acls])
+        );
         warnings.extend(self.unfenced_warning(topics, options).await);
 
         Ok(Prepared {
             at: Instant::now(),
-            topics: topics.to_vec(),
-            retentions,
+            settings,
             warnings,
         })
-    }
-
-    /// True if the retention of a source topic has changed since the preparation.
-    pub(super) async fn has_retention_changed(&self, prepared: &Prepared) -> Result<bool, Event> {
-        if prepared.at.elapsed() < RETENTION_LIFETIME {
-            return Ok(false);
-        }
-
-        let topics: Vec<_> = prepared.retentions.keys().cloned().collect();
-        Ok(self.read_retentions(&topics).await? != prepared.retentions)
-    }
-
-    async fn read_retentions(
-        &self,
-        topics: &[Arc<str>],
-    ) -> Result<BTreeMap<Arc<str>, Retention>, Event> {
-        let context = self.context();
-        let connecting = async {
-            let connection = context.source.any(Lane::Control).await;
-            connection.map_err(|error| chain(&error).to_string())
-        };
-        let requests = FinalChanges {
-            connection: ask_source(&context.source, connecting).await?,
-            timeout: context.request_timeout,
-        };
-
-        let described = requests.describe(topics, &BTreeSet::new()).await;
-        let described =
-            described.map_err(|error| Event::Unresponsive(chain(&error).to_string()))?;
-        let retentions = described
-            .into_iter()
-            .map(|(topic, configs)| (topic, Retention::of(&effective(&configs))));
-        Ok(retentions.collect())
     }
 }

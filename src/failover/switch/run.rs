@@ -16,11 +16,12 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::failover::stop_stage::StopStage;
 use truemirror_domain::failover::switch::{Event, Progress, SwitchAction};
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::{Command, StopOptions, SwitchRefusal};
 use truemirror_domain::state_topic::commands::PromotionCause;
-use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
+use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_domain::status::JobName;
 use truemirror_domain::types::TopicPartition;
@@ -33,7 +34,6 @@ use super::ends::read_ends;
 use super::last_rounds::check_failures;
 use super::late_records::late_records_warning;
 use super::preparations::{Facts, Prepared, Quiet};
-use super::states::Writability;
 
 /// The pause between two polls of the partition states.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
@@ -60,29 +60,6 @@ const LIFT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the final check of the source. It is short because the operator is waiting.
 const LATE_WRITES_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time since the start of a switch: the elapsed time in the switch record when this process
-/// took it up, plus the time that has passed since.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct SwitchClock {
-    pub(super) switch_id: i32,
-    recorded: Duration,
-    since: Instant,
-}
-
-impl SwitchClock {
-    pub(super) fn start(switch: &SwitchValue) -> Self {
-        Self {
-            switch_id: switch.id,
-            recorded: switch.time(),
-            since: Instant::now(),
-        }
-    }
-
-    fn now(self) -> Duration {
-        self.recorded.saturating_add(self.since.elapsed())
-    }
-}
-
 /// Why a switch must restart from its switch record.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Interrupted {
@@ -97,9 +74,12 @@ pub(super) enum Interrupted {
 /// One attempt by this process to complete a switch.
 pub(super) struct SwitchRun<'s> {
     switcher: &'s Switcher,
-    clock: SwitchClock,
+    /// When this attempt began, and how old the switch was then.
+    began: (Instant, Duration),
     /// The switch record as this process last wrote it, plus the changes for the next write.
     switch: SwitchValue,
+    /// True once the blockers were checked after the confirmation.
+    is_admitted: bool,
     /// `None` until this process has prepared the switch.
     prepared: Option<Prepared>,
     /// The warnings about groups, the write fence and the ACL sync. Each offset sync replaces
@@ -115,10 +95,12 @@ struct Listing {
 }
 
 impl<'s> SwitchRun<'s> {
-    pub(super) fn new(switcher: &'s Switcher, clock: SwitchClock, switch: SwitchValue) -> Self {
+    pub(super) fn new(switcher: &'s Switcher, switch: SwitchValue) -> Self {
+        let now_ms = (switcher.context().wall_clock_ms)();
         Self {
             switcher,
-            clock,
+            began: (Instant::now(), switch.age(now_ms)),
+            is_admitted: switch.step > SwitchStep::Check,
             switch,
             prepared: None,
             last_warnings: Vec::new(),
@@ -143,8 +125,13 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
+    fn age(&self) -> Duration {
+        let (began_at, age_then) = self.began;
+        age_then.saturating_add(began_at.elapsed())
+    }
+
     fn time_since_last_record(&self) -> Duration {
-        self.clock.now().saturating_sub(self.switch.time())
+        self.age().saturating_sub(self.switch.time())
     }
 
     /// Writes the switch record with this step and reason. Fails with `Outdated` if the stored
@@ -206,17 +193,20 @@ impl<'s> SwitchRun<'s> {
             self.switch.step,
             &self.switch.options,
             self.switcher.source_name(),
-            self.clock.now(),
+            self.age(),
         );
 
         // The command may have requested a preparation. If that has already watched the source, the
         // time without writes counts towards the wait for the producers to stop.
-        if let Some(Facts { prepared, quiet }) =
-            self.switcher.preparations.take(&self.switch.options)
+        if let Some(Facts {
+            mut prepared,
+            quiet,
+        }) = self.switcher.preparations.take(&self.switch.options)
         {
+            prepared.settings.outdate();
             self.prepared = Some(prepared);
             if let Some(Quiet { since, logs }) = quiet {
-                progress.count_earlier_quiet(logs, since.elapsed(), self.clock.now());
+                progress.count_earlier_quiet(logs, since.elapsed(), self.age());
             }
         }
 
@@ -240,9 +230,9 @@ impl<'s> SwitchRun<'s> {
                 SwitchAction::GiveUp(reason) => {
                     return self.give_up(reason.clone()).await;
                 }
-                SwitchAction::ReadLater => sleep(progress.pause(self.clock.now())).await,
+                SwitchAction::ReadLater => sleep(progress.pause(self.age())).await,
                 SwitchAction::Read
-                | SwitchAction::CheckPermissions
+                | SwitchAction::Prepare
                 | SwitchAction::Fence
                 | SwitchAction::SyncOffsets => {}
             }
@@ -253,10 +243,16 @@ impl<'s> SwitchRun<'s> {
                 .await?;
 
             last_task_began = Instant::now();
-            let time_left = self.switch.options.timeout.saturating_sub(self.clock.now());
-            let outcome = timeout(time_left, Box::pin(self.do_task(&task))).await;
+            let time_left = self.switch.options.timeout.saturating_sub(self.age());
+            let cancelled = self.switcher.until_cancelled(self.switch.id);
+            let outcome = tokio::select! {
+                biased;
+                // A request that creates the fence could otherwise arrive after its removal.
+                () = cancelled, if task != SwitchAction::Fence => return Err(Interrupted::Outdated),
+                outcome = timeout(time_left, Box::pin(self.do_task(&task))) => outcome,
+            };
             task = match outcome {
-                Ok(event) => progress.on(event?, self.clock.now()),
+                Ok(event) => progress.on(event?, self.age()),
                 Err(_) => progress.timed_out(),
             };
         }
@@ -265,93 +261,107 @@ impl<'s> SwitchRun<'s> {
     /// Performs one task, and returns its outcome as an event for `Progress`.
     async fn do_task(&mut self, task: &SwitchAction) -> Result<Event, Interrupted> {
         match task {
-            SwitchAction::CheckPermissions => {
-                Ok(self.ensure_prepared().await.err().unwrap_or(Event::Allowed))
-            }
+            SwitchAction::Prepare => Ok(self
+                .admit_and_prepare()
+                .await
+                .err()
+                .unwrap_or(Event::Allowed)),
             SwitchAction::Fence => Ok(self.set_fence().await),
             SwitchAction::SyncOffsets => Ok(self
-                .sync_offsets_and_acls()
+                .sync_last_changes()
                 .await
                 .err()
                 .unwrap_or(Event::OffsetsSynced)),
+            SwitchAction::Read if !self.is_admitted => self.read_and_admit().await,
             SwitchAction::Read
             | SwitchAction::ReadLater
             | SwitchAction::Stop
-            | SwitchAction::GiveUp(_) => self.read_logs().await,
+            | SwitchAction::GiveUp(_) => self.read_and_check().await,
         }
     }
 
-    /// Prepares the switch, unless a preparation is still valid. In that case it checks only the
-    /// topics that were added since. A process that has resumed the switch gets here with the fence
-    /// in place.
-    async fn ensure_prepared(&mut self) -> Result<(), Event> {
+    /// Clients may be waiting, so the blockers are checked beside the first read. A failure does not
+    /// count yet, because the read may have a more precise reason.
+    async fn read_and_admit(&mut self) -> Result<Event, Interrupted> {
+        let switcher = self.switcher;
         let SwitchValue {
             topics, options, ..
-        } = &self.switch;
-        let Some(prepared) = self
-            .prepared
-            .as_mut()
-            .filter(|prepared| prepared.is_valid())
-        else {
-            self.prepared = Some(self.switcher.prepare(topics, options).await?);
-            return Ok(());
-        };
+        } = self.switch.clone();
+        let (event, admission) =
+            tokio::join!(self.read_and_check(), switcher.admit(&topics, &options));
+        self.is_admitted = admission.is_ok();
+        event
+    }
 
-        let mut added = topics.clone();
-        added.retain(|topic| prepared.topics.binary_search(topic).is_err());
-        if !added.is_empty() {
-            self.switcher.check_permissions(&added, options).await?;
-            self.switcher
-                .validate_final_configs(&added, options)
-                .await?;
-            prepared.topics.clone_from(topics);
+    async fn admit_and_prepare(&mut self) -> Result<(), Event> {
+        if !self.is_admitted {
+            let SwitchValue {
+                topics, options, ..
+            } = &self.switch;
+            self.switcher.admit(topics, options).await?;
+            self.is_admitted = true;
+        }
+        self.ensure_prepared().await
+    }
+
+    /// Prepares the switch, unless a preparation is still valid. A process that has resumed the
+    /// switch gets here with the fence in place.
+    async fn ensure_prepared(&mut self) -> Result<(), Event> {
+        if !self.prepared.as_ref().is_some_and(Prepared::is_valid) {
+            let SwitchValue {
+                topics, options, ..
+            } = &self.switch;
+            self.prepared = Some(self.switcher.prepare(topics, options).await?);
         }
         Ok(())
     }
 
     /// Denies writes to the topics on the source, so that its end offsets stop moving. The fence is
     /// recorded before its ACLs are created, so it can be removed even after a crash.
-    async fn set_fence(&self) -> Event {
-        match self.switcher.fence.set(&self.switch.topics).await {
-            Ok(()) => Event::Fenced,
-            Err(error) => Event::Blocker(chain(&error).to_string().into()),
+    async fn set_fence(&mut self) -> Event {
+        let SwitchValue {
+            topics, options, ..
+        } = &self.switch;
+        let switcher = self.switcher;
+
+        // Syncing the settings now saves the clients time. After an error it is still due later.
+        let settings = self.prepared.as_mut();
+        let settings = settings
+            .map(|prepared| switcher.sync_settings(topics, options, &mut prepared.settings));
+        match tokio::join!(switcher.fence.set(topics), OptionFuture::from(settings)) {
+            (Ok(()), _) => Event::Fenced,
+            (Err(error), _) => Event::Blocker(chain(&error).to_string().into()),
         }
     }
 
-    /// Syncs the final consumer offsets and the ACLs. Clients are waiting, so this reads the groups
+    /// Syncs the final consumer offsets, ACLs and settings. Clients are waiting, so this reads the groups
     /// a second time only if the first read leaves a doubt.
-    async fn sync_offsets_and_acls(&mut self) -> Result<(), Event> {
+    async fn sync_last_changes(&mut self) -> Result<(), Event> {
         self.ensure_prepared().await?;
 
         let switcher = self.switcher;
         let topics = &self.switch.topics;
         let is_fenced = self.switch.options.fence;
         let fence_warning = is_fenced.then(|| Box::pin(switcher.fence.hand_over_warning(topics)));
-        let retention = self
-            .prepared
-            .as_ref()
-            .map(|prepared| Box::pin(switcher.has_retention_changed(prepared)));
+        let options = &self.switch.options;
+        let settings = self.prepared.as_mut();
+        let settings = settings
+            .map(|prepared| switcher.sync_settings(topics, options, &mut prepared.settings));
 
         // Open transactions are checked here, before the end offsets are compared again. That
         // comparison then includes the markers of all transactions that have ended by now.
-        let (transactions, round, failed_jobs, retention, share_group_warning, fence_warning) = tokio::join!(
+        let (transactions, round, failed_jobs, settings, share_group_warning, fence_warning) = tokio::join!(
             switcher.check_transactions(topics),
             switcher.sync_offsets(topics),
             switcher.context().jobs.last_rounds(&[JobName::Acls]),
-            OptionFuture::from(retention),
+            OptionFuture::from(settings),
             Box::pin(switcher.share_group_warning(topics)),
             OptionFuture::from(fence_warning),
         );
         self.last_warnings = Vec::from_iter(share_group_warning);
         self.last_warnings.extend(fence_warning.flatten());
 
-        // The preparation has checked the old retention, so it must be repeated.
-        if retention.transpose()? == Some(true) {
-            self.prepared = None;
-            return Err(Event::Waiting(
-                "the retention of a topic has just changed".to_owned(),
-            ));
-        }
+        settings.transpose()?;
 
         let measured = Measured {
             has_failed_acl_sync: failed_jobs.contains_key(&JobName::Acls),
@@ -373,15 +383,33 @@ impl<'s> SwitchRun<'s> {
 
         let warnings = switcher.carry_late_offsets(&self.switch.options).await;
         self.last_warnings
-            .extend(warnings.map_err(event_from_sync_error)?);
+            .extend(warnings.map_err(|error| event_from_sync_error("consumer offsets", error))?);
         Ok(())
+    }
+
+    /// Reads the logs, and checks that the switch may go on.
+    async fn read_and_check(&mut self) -> Result<Event, Interrupted> {
+        let switcher = self.switcher;
+        if let Err(event) = switcher.check_commands(&self.switch) {
+            return Ok(event);
+        }
+
+        if self.switch.step != SwitchStep::Compare {
+            return self.read_logs().await;
+        }
+
+        let switch = self.switch.clone();
+        match tokio::join!(self.read_logs(), switcher.check_ground(&switch)) {
+            (Ok(Event::Read { .. }), Err(event)) => Ok(event),
+            (event, _) => event,
+        }
     }
 
     /// Updates the switch's topics to those that the source has added or deleted, and reads the end
     /// offsets of all partitions on both clusters.
     async fn read_logs(&mut self) -> Result<Event, Interrupted> {
         let switcher = self.switcher;
-        let asked_at = self.clock.now();
+        let asked_at = self.age();
         let step = self.switch.step;
 
         let context = switcher.context();
@@ -447,6 +475,14 @@ impl<'s> SwitchRun<'s> {
         };
 
         if !partitions.added_topics.is_empty() {
+            let admission = switcher.admit(&partitions.added_topics, &self.switch.options);
+            if let Err(event) = admission.await {
+                return Ok(Err(event));
+            }
+            if let Some(prepared) = &mut self.prepared {
+                prepared.settings.outdate();
+            }
+
             let mut topics = [partitions.added_topics, self.switch.topics.clone()].concat();
             topics.sort();
             self.switch.topics = topics;
@@ -478,7 +514,7 @@ impl<'s> SwitchRun<'s> {
     async fn stop(&mut self, compared_at: Instant) -> Result<(), Interrupted> {
         let prepared = self.prepared.take().into_iter();
         for warning in prepared
-            .flat_map(|prepared| prepared.warnings)
+            .flat_map(|prepared| [prepared.warnings, prepared.settings.warnings].concat())
             .chain(take(&mut self.last_warnings))
         {
             self.add_warning(warning);
@@ -521,21 +557,31 @@ impl<'s> SwitchRun<'s> {
     /// switch. This has no timeout, because a stop cannot be aborted. The switch record says what it
     /// is waiting for.
     async fn wait_until_restored(&mut self) -> Result<(), Interrupted> {
-        let mut changes = self.switcher.context().states.model().watch();
+        let context = self.switcher.context();
+        let model = context.states.model();
+        let mut changes = model.watch();
         loop {
-            match self.writability() {
-                Writability::Restored => break,
-                Writability::Writable(reason) => {
-                    self.record_progress(SwitchStep::Restore, Some(&reason))
-                        .await?;
-                }
-                Writability::NotYet(reason) => {
-                    self.record_progress(self.switch.step, Some(&reason))
-                        .await?;
-                }
-                Writability::Never(reason) => {
-                    return self.give_up(reason.into()).await;
-                }
+            let has_read_stop = model.switch(&context.mirror).is_some_and(|switch| {
+                switch.id == self.switch.id && switch.step >= SwitchStep::Writable
+            });
+            if !has_read_stop {
+                let reason = "this process has not read the new states yet";
+                self.record_progress(self.switch.step, Some(reason)).await?;
+            } else if let Some(topic) = self.restarted_topic() {
+                let reason = format!(
+                    "topic {topic} was started again during the switch; the other topics stay \
+                     switched"
+                );
+                return self.give_up(reason.into()).await;
+            } else if let Some((stage, topic)) = self.earliest_stage() {
+                let step = match stage {
+                    StopStage::Stopping(..) | StopStage::Releasing => self.switch.step,
+                    StopStage::Restoring => SwitchStep::Restore,
+                };
+                self.record_progress(step, Some(&stage.in_words(&topic)))
+                    .await?;
+            } else {
+                break;
             }
 
             // Poll sparingly. Each poll reads the states of all partitions, which takes CPU time
@@ -568,39 +614,20 @@ impl<'s> SwitchRun<'s> {
         Ok(())
     }
 
-    /// How far the stop of the topics has come, according to the read model.
-    fn writability(&self) -> Writability {
+    fn restarted_topic(&self) -> Option<Arc<str>> {
         let context = self.switcher.context();
-        let model = context.states.model();
-        let mirror = &context.mirror;
+        let unstopped = context.states.model().unstopped_topics(&context.mirror);
+        unstopped.into_iter().find(|topic| self.switch.has(topic))
+    }
 
-        let has_read_stop = model.switch(mirror).is_some_and(|switch| {
-            switch.id == self.switch.id && switch.step >= SwitchStep::Writable
-        });
-        if !has_read_stop {
-            return Writability::NotYet("this process has not read the new states yet".to_owned());
-        }
-
-        // A deleted topic has no entry in the state topic, and nothing to wait for.
-        let topics = self.switch.topics.iter();
-        let records: Vec<_> = topics
-            .filter_map(|topic| Some((topic, model.topic(mirror, topic)?)))
-            .collect();
-
-        let unstopped = model.pick_partitions(mirror, |value| {
-            (value.state != PartitionState::Stopped).then_some(value.state)
-        });
-        let mut unstopped = unstopped
+    /// The topic whose stop has come least far. `None` if all stops are complete.
+    fn earliest_stage(&self) -> Option<(StopStage, Arc<str>)> {
+        let mut stages = self.switcher.context().stop_stages();
+        stages.retain(|topic, _| self.switch.has(topic));
+        stages
             .into_iter()
-            .map(|(key, state)| (key.partition, state));
-        // Ignore partitions that the destination does not have. Their states may be left over from
-        // an earlier topic with the same name and more partitions.
-        let first_unstopped = unstopped.find(|(partition, _)| {
-            self.switch.has(&partition.topic)
-                && context.destination.leaders().partition(partition).is_some()
-        });
-
-        Writability::of(&records, first_unstopped)
+            .map(|(topic, stage)| (stage, topic))
+            .min()
     }
 
     /// Checks the source once for late writes. They only cause a warning, because clients may

@@ -1,9 +1,5 @@
-//! Decides from the recorded states of topics and partitions whether a switch can proceed. Before
-//! the switch stops mirroring, every partition must be MIRRORING. Afterwards, the topics are
-//! writable once all partitions are STOPPED and nothing keeps clients out. These functions send no
-//! requests.
-
-use std::sync::Arc;
+//! Decides from the recorded states of topics and partitions whether a switch can proceed: before
+//! it stops mirroring, every partition must be MIRRORING. These functions send no requests.
 
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::fill::FillStage;
@@ -70,55 +66,6 @@ pub(super) fn check_partition(
         PartitionState::Unknown => Ok(CopyState::NotBegun),
         PartitionState::Mirroring if topic_record.is_some() => Ok(CopyState::Mirroring),
         state => Err(Event::Waiting(format!("{partition} is {state}"))),
-    }
-}
-
-/// Whether clients can write to the destination topics, after a switch has begun to stop their
-/// mirroring.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Writability {
-    /// Clients can write, and all configs are restored.
-    Restored,
-    /// Clients can write, and the switch waits for the remaining configs, for this reason.
-    Writable(String),
-    /// The switch waits, for this reason.
-    NotYet(String),
-    /// The switch is aborted, for this reason.
-    Never(String),
-}
-
-impl Writability {
-    /// Decides from the stored states (`records`) of the switch's topics. `unstopped` is the first
-    /// partition of these topics that is not STOPPED.
-    pub(super) fn of(
-        records: &[(&Arc<str>, TopicValue)],
-        unstopped: Option<(TopicPartition, PartitionState)>,
-    ) -> Self {
-        let restarted = records
-            .iter()
-            .find(|(_, record)| record.desired != DesiredState::Stopped);
-        if let Some((topic, _)) = restarted {
-            return Self::Never(format!(
-                "topic {topic} was started again during the switch; the other topics stay switched"
-            ));
-        }
-
-        if let Some((partition, state)) = unstopped {
-            return Self::NotYet(format!("{partition} is {state}"));
-        }
-
-        if let Some((topic, _)) = records.iter().find(|(_, record)| !record.is_writable()) {
-            return Self::NotYet(format!(
-                "topic {topic} still has a fence or a config override"
-            ));
-        }
-
-        match records.iter().find(|(_, record)| record.is_unfinished()) {
-            Some((topic, _)) => Self::Writable(format!(
-                "the configs of topic {topic} have not been restored yet"
-            )),
-            None => Self::Restored,
-        }
     }
 }
 
@@ -199,55 +146,5 @@ mod tests {
             };
             assert_eq!(outcome, expected, "{state} {fill_stage:?}");
         }
-    }
-
-    #[test]
-    fn the_destination_is_writable_before_all_configs_are_restored() {
-        let orders: Arc<str> = "orders".into();
-        let stopped = topic(DesiredState::Stopped);
-        let held = TopicValue {
-            restored_configs: vec![("retention.bytes".into(), None)],
-            ..stopped.clone()
-        };
-        let denied = TopicValue {
-            write_denied: true,
-            ..stopped.clone()
-        };
-        let stopping = Some((orders_0(), PartitionState::Stopping));
-        let not_yet = |reason: &str| Writability::NotYet(reason.to_owned());
-        let restarted = Writability::Never(
-            "topic orders was started again during the switch; the other topics stay switched"
-                .into(),
-        );
-
-        let cases = [
-            (stopped, None, Writability::Restored),
-            (
-                TopicValue {
-                    last_round_made: true,
-                    ..held.clone()
-                },
-                None,
-                Writability::Writable(
-                    "the configs of topic orders have not been restored yet".into(),
-                ),
-            ),
-            (
-                held.clone(),
-                None,
-                not_yet("topic orders still has a fence or a config override"),
-            ),
-            (
-                denied,
-                None,
-                not_yet("topic orders still has a fence or a config override"),
-            ),
-            (held, stopping.clone(), not_yet("orders-0 is STOPPING")),
-            (topic(DesiredState::Mirroring), stopping, restarted),
-        ];
-        for (record, unstopped, expected) in cases {
-            assert_eq!(Writability::of(&[(&orders, record)], unstopped), expected);
-        }
-        assert_eq!(Writability::of(&[], None), Writability::Restored);
     }
 }

@@ -172,6 +172,16 @@ impl WriteFence {
         Ok(())
     }
 
+    /// The first of these topics on which no ACL denies Write to all users.
+    pub(crate) async fn first_unfenced(
+        &self,
+        topics: &[Arc<str>],
+    ) -> Result<Option<Arc<str>>, WriteFenceError> {
+        let existing = self.denials().existing().await?;
+        let is_unfenced = |topic: &&Arc<str>| !existing.contains(&read_only::rule(topic));
+        Ok(topics.iter().find(is_unfenced).cloned())
+    }
+
     /// Removes the mirror's fence ACLs from these topics, and then the fences from their state
     /// records. Idempotent. After an error the background job retries.
     pub(crate) async fn lift(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {

@@ -49,7 +49,7 @@ impl ConfigSource {
 }
 
 /// The effective value of one config.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ConfigEntry {
     /// The value; `None` if it is secret or not set.
     pub value: Option<Arc<str>>,

@@ -2,6 +2,7 @@
 //! deny ACLs of others.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use truemirror_domain::access::acls::{AclRule, Permission, ResourceType};
 use truemirror_domain::access::authorizer::{CLUSTER_NAME, example_rules};
@@ -9,7 +10,7 @@ use truemirror_domain::access::authorizer::{CLUSTER_NAME, example_rules};
 use super::play;
 use super::stage::Stage;
 use super::table::{EAST, INTO_WEST, WEST, configure_pair, start_mirror};
-use crate::kafka::Kafka;
+use crate::kafka::{Kafka, State};
 
 const FENCE: &str = "policy.fence_standby = true\n";
 const SYNC: &str = "acls.include = ['*']\n";
@@ -52,6 +53,23 @@ fn a_switch_removes_each_fence_once_and_spares_the_denials_of_others() {
         assert_eq!(denials(&stage.west), rules(others));
         // One for the write fence, and one for the read fence of each topic.
         assert_eq!(stage.west.state().deletion_filters, 3);
+    });
+}
+
+#[test]
+fn a_new_principal_is_denied_on_the_standby_before_its_grant_arrives() {
+    play(async |stage| {
+        add(&stage.east, "shop Write orders");
+        start_mirror(stage, &format!("{FENCE}{SYNC}")).await;
+
+        add(&stage.east, "new Write orders");
+        let grant = rules("new Write orders");
+        let when_granted = |state: &mut State| {
+            let is_granted = grant.is_subset(&state.acls);
+            is_granted.then(|| state.denies_write("orders", "User:new"))
+        };
+        let is_denied = stage.west.wait_for(Duration::from_secs(120), when_granted);
+        assert_eq!(is_denied.await, Some(true));
     });
 }
 

@@ -1,18 +1,12 @@
-//! Scenario tests for the time in which clients cannot write: the preparation of a switch, the
+//! Scenario tests for the time in which clients cannot write: the
 //! configs that are restored while clients write, a source that is down, and very many topics.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use truemirror_config::Security;
-use truemirror_domain::failover::switch::PREPARATION_LIFETIME;
 use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::network::dial::Secured;
-use truemirror_kafka::network::peer::Peers;
-use truemirror_wire::mirror_rpc::{ALL_TOPICS, BeginSwitchRequest, BeginSwitchResponse};
-use truemirror_wire::switch_record::SwitchOptionsFields;
 
-use super::stage::{Host, Stage, expire, log_of, produce};
+use super::stage::{Host, Stage, expire, log_of};
 use super::table::{EAST, WEST, configure_pair, start_pair};
 use super::{is_full_suite, play};
 use crate::kafka::{Configs, Kafka};
@@ -20,133 +14,29 @@ use crate::kafka::{Configs, Kafka};
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: &str = "86400000";
 const WEEK: &str = "604800000";
-const YEAR: &str = "31536000000";
+pub(super) const YEAR: &str = "31536000000";
 
-fn config(cluster: &Kafka, key: &str) -> String {
+pub(super) fn config(cluster: &Kafka, key: &str) -> String {
     cluster.state().config("orders", key).to_owned()
 }
 
-fn set(cluster: &Kafka, key: &str, value: &str) {
+pub(super) fn set(cluster: &Kafka, key: &str, value: &str) {
     let mut state = cluster.state();
     let configs = &mut state.topics.get_mut("orders").unwrap().configs;
     configs.insert(key.into(), value.into());
 }
 
-fn offset_of_billing(cluster: &Kafka) -> i64 {
+pub(super) fn offset_of_billing(cluster: &Kafka) -> i64 {
     cluster.state().group("billing").offsets[&TopicPartition::new("orders", 0)].offset
 }
 
-fn commit_for_billing(cluster: &Kafka, offset: i64) {
+pub(super) fn commit_for_billing(cluster: &Kafka, offset: i64) {
     let mut state = cluster.state();
     let offsets = &mut state.group("billing").offsets;
     offsets
         .get_mut(&TopicPartition::new("orders", 0))
         .unwrap()
         .offset = offset;
-}
-
-/// Sends the request with which the command prepares a switch to west, or confirms it.
-async fn request_switch(dry_run: bool) -> BeginSwitchResponse {
-    let request = BeginSwitchRequest {
-        mirror_name: "east-to-west".into(),
-        options: SwitchOptionsFields {
-            patterns: vec![ALL_TOPICS.into()],
-            timeout_ms: 60_000,
-            ..SwitchOptionsFields::default()
-        },
-        dry_run,
-        preparation_id: 7,
-        ..BeginSwitchRequest::default()
-    };
-
-    let peers = Peers::new(Secured::for_command(
-        &Security::default(),
-        "listener",
-        MINUTE,
-    ));
-    let listener = "127.0.0.1:9494".parse().unwrap();
-    peers.call(&listener, &request, MINUTE).await.unwrap()
-}
-
-async fn prepare() {
-    let response = request_switch(true).await;
-    assert!(
-        !response.is_unprepared && response.switch.obstacle.is_none(),
-        "{response:?}"
-    );
-    assert_eq!(response.switch.topics.len(), 2);
-}
-
-/// Returns the time until the switch has restored the configs.
-async fn confirm(stage: &Stage) -> Duration {
-    let confirmed_at = Instant::now();
-    assert_eq!(request_switch(false).await.switch.id, 1);
-
-    while config(&stage.west, "retention.ms") == "-1" {
-        assert!(
-            confirmed_at.elapsed() < MINUTE,
-            "the switch does not complete"
-        );
-        sleep(Duration::from_millis(10)).await;
-    }
-    confirmed_at.elapsed()
-}
-
-#[test]
-fn the_quiet_of_a_switch_passes_while_the_operator_confirms() {
-    for (quiet_seconds, waited_seconds) in [(4, 0), (0, 3)] {
-        play(async |stage| {
-            start_pair(stage).await;
-            prepare().await;
-
-            produce(&stage.east, "orders", 5);
-            sleep(Duration::from_secs(quiet_seconds)).await;
-            commit_for_billing(&stage.east, 105);
-
-            assert_eq!(confirm(stage).await.as_secs(), waited_seconds);
-            assert_eq!(offset_of_billing(&stage.west), 105);
-        });
-    }
-}
-
-#[test]
-fn a_preparation_that_nobody_confirms_leaves_nothing_behind() {
-    play(async |stage| {
-        start_pair(stage).await;
-        prepare().await;
-        stage.expect(WEST, "status", 0, "No action needed").await;
-
-        sleep(PREPARATION_LIFETIME).await;
-        assert!(request_switch(false).await.is_unprepared);
-        stage.settle().await;
-        stage.expect(WEST, "status", 0, "Active    east").await;
-    });
-}
-
-#[test]
-fn a_retention_that_is_raised_just_before_the_confirmation_is_restored() {
-    play(async |stage| {
-        start_pair(stage).await;
-        prepare().await;
-        sleep(MINUTE).await;
-
-        set(&stage.east, "retention.ms", YEAR);
-        confirm(stage).await;
-        assert_eq!(config(&stage.west, "retention.ms"), YEAR);
-    });
-}
-
-#[test]
-fn a_prepared_switch_refuses_a_group_that_has_moved_ahead_on_the_standby() {
-    play(async |stage| {
-        start_pair(stage).await;
-        prepare().await;
-
-        commit_for_billing(&stage.west, 90);
-        assert_eq!(request_switch(false).await.switch.id, 1);
-        stage.settle().await;
-        stage.expect(WEST, "status", 1, "Active    east").await;
-    });
 }
 
 #[test]
@@ -289,6 +179,28 @@ fn silence_before_a_failover_counts_towards_its_wait_for_the_source() {
             );
         });
     }
+}
+
+#[test]
+fn status_advises_a_failover_only_once_the_source_counts_as_down() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.east.kill().await;
+
+        let early = stage.run(WEST, "status").await;
+        assert!(
+            early
+                .stdout
+                .contains("east has not responded to this check"),
+            "{early:?}"
+        );
+        assert!(!early.stdout.contains("truemirror failover"), "{early:?}");
+
+        stage.settle().await;
+        stage
+            .expect(WEST, "status", 1, "truemirror failover --to west")
+            .await;
+    });
 }
 
 /// The topics of a move, and the limits in west's configuration.

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use truemirror_app::Daemon;
 use truemirror_config::Config;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::types::{Codec, TopicPartition};
+use truemirror_host::simulated::Terminal;
 use truemirror_http::ActiveSource;
 use truemirror_metrics::Metrics;
 use truemirror_wire::encode::{BatchOptions, encode_batch};
@@ -134,7 +135,10 @@ impl Stage {
 
     async fn spawn(&mut self, host: Host) {
         self.active_sources.remove(&host);
-        self.processes.remove(&host);
+        if self.processes.remove(&host).is_some() {
+            // The clock moves only when no task can run, so the old process has closed its ports.
+            sleep(Duration::from_millis(1)).await;
+        }
         tokio::task::yield_now().await;
         let config = Config::load(self.path_of(host).as_ref(), host.site);
         let config = config.unwrap_or_else(|errors| panic!("{errors}"));
@@ -243,6 +247,26 @@ impl Stage {
 
     pub(super) async fn run(&self, host: Host, command: &str) -> Printed {
         commands::run(&arguments(command, &self.path_of(host), host.site)).await
+    }
+
+    /// Runs a command at a terminal. When it asks, `meanwhile` runs, and returns the answer.
+    pub(super) async fn run_with_prompt(
+        &self,
+        host: Host,
+        command: &str,
+        meanwhile: impl AsyncFnOnce() -> &'static str,
+    ) -> Printed {
+        let terminal = Terminal::with_keyboard();
+        let path = self.path_of(host);
+        let arguments = arguments(command, &path, host.site);
+        let mut running = Box::pin(commands::run_on(&terminal, &arguments));
+        tokio::select! {
+            printed = &mut running => panic!("{command} has not asked: {printed:?}"),
+            () = terminal.until_prompt() => {}
+        }
+
+        terminal.type_line(Box::pin(meanwhile()).await);
+        running.await
     }
 
     async fn transcribe(&mut self, host: Host, command: &str) -> String {

@@ -1,4 +1,4 @@
-//! Removes leftover write fences in a failover. A switch can leave an ACL that denies Write to all
+//! Removes leftover write fences from the cluster that a command has chosen. A switch can leave an ACL that denies Write to all
 //! users on the old cluster. Normally the reverse mirror takes that ACL over by listing it in the
 //! topic's state record, and removes it when mirroring of the topic is stopped. This file handles a
 //! failover that sends the clients back before that has happened.
@@ -40,6 +40,11 @@ pub enum LiftError {
         cluster: String,
         command: String,
     },
+    #[error(
+        "the write fence on {cluster} stays, because a switch to {other} may still complete; start \
+         truemirror at {other}, and run the command again"
+    )]
+    InUse { cluster: String, other: String },
 }
 
 /// Removes the leftover fences from these topics, whose mirroring has been stopped. Does nothing
@@ -88,6 +93,17 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
     if pairing.read_to_end().await {
         let fenced = pairing.their_fences();
         topics.retain(|topic| fenced.contains_key(topic));
+
+        // Whether the command has overtaken a switch shows only once its record has been read.
+        context.states.read_to_end(context.request_timeout).await;
+        if let Some(switch) = pairing.records().their_running_switch()
+            && topics.iter().any(|topic| switch.has(topic))
+        {
+            return Err(LiftError::InUse {
+                cluster: destination.to_string(),
+                other: pairing.names.source.clone(),
+            });
+        }
     }
     if topics.is_empty() {
         return Ok(());
@@ -105,7 +121,7 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
 
     warn!(
         %mirror, topics = names,
-        "the failover removed an ACL that denied Write to all users on {destination}, because it \
+        "the command removed an ACL that denied Write to all users on {destination}, because it \
          looked like the write fence of a switch. If an administrator had locked these topics, \
          recreate the ACL"
     );

@@ -20,11 +20,12 @@ pub(crate) mod defaults;
 pub mod final_changes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout};
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use truemirror_config::NamePatterns;
 use truemirror_domain::comparison::ClusterDifference;
@@ -32,6 +33,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::retention::{RETENTION_LIMITS, Retention};
+use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::batch_limit::{capped, lower_limit};
 use truemirror_domain::topics::cleaning::is_reserved;
@@ -39,7 +41,7 @@ use truemirror_domain::topics::configs::{
     Ledger, OwnValues, differences, in_words, is_to_be_held_anew, renewed,
 };
 use truemirror_domain::topics::desired::{
-    ConfigChange, Hold, TopicGate, TopicSet, Values, held_configs, is_copied, tombstones_kept,
+    ConfigChange, Hold, TopicGate, Values, held_configs, is_copied, tombstones_kept,
 };
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::source_topic::SourceTopic;
@@ -68,10 +70,6 @@ const WATCHED_EVERY: Duration = Duration::from_secs(2);
 /// its configs.
 const WATCHED_AT_ONCE: usize = 500;
 
-/// The timeout, per thousand topics, for the final config sync before mirroring stops. Mirroring
-/// does not stop until that sync has ended.
-const LAST_ROUND: Duration = Duration::from_secs(2);
-
 /// The deadline of a round, in request timeouts.
 const ROUND_IN_REQUEST_TIMEOUTS: u32 = 5;
 
@@ -93,6 +91,19 @@ pub struct ConfigSync {
     pub exclude: NamePatterns,
     /// Takes the names of topics whose config overrides must be reapplied.
     pub hold: mpsc::Sender<Arc<str>>,
+    pub synced: SyncedConfigs,
+}
+
+/// For each topic that needed no change in its last round, a hash of the source's configs. A round
+/// holds the lock, so that it cannot overwrite the result of a later one with what it read earlier.
+pub type SyncedConfigs = Arc<Mutex<BTreeMap<Arc<str>, u64>>>;
+
+/// The topics that a round compares with the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compared {
+    All,
+    /// Only those whose configs have changed on the source, which is enough while clients wait.
+    Changed,
 }
 
 impl ConfigSync {
@@ -111,21 +122,26 @@ impl ConfigSync {
         run_rounds(&context, JobName::Configs, schedule, job).await;
     }
 
-    /// Syncs the configs of these topics one last time, right before their mirroring stops. If that
-    /// fails, the topics keep the configs of the last regular round.
+    /// Syncs the configs of these topics one last time, right before their mirroring stops.
     #[truemirror_host::boxed]
-    pub async fn last_round(self, topics: &BTreeSet<Arc<str>>) {
+    pub async fn last_round(
+        self,
+        topics: &[Arc<str>],
+        compared: Compared,
+    ) -> Result<(), RoundError> {
         let mut job = ConfigCopy {
             is_last: true,
+            compared,
             ..self.into_job()
         };
-        let set = Arc::clone(&job.context.topics.borrow());
-        let mut held = job.held_topics(&set);
-        held.retain(|topic, _| topics.contains(topic));
+        let topics = BTreeSet::from_iter(topics);
 
-        let thousands = u32::try_from(held.len() / 1_000 + 1).unwrap_or(u32::MAX);
-        let outcome = timeout(LAST_ROUND.saturating_mul(thousands), job.keep_equal(held)).await;
-        debug!(mirror = %job.context.mirror, ?outcome, "topic configs compared before a stop");
+        let failure = job.keep_equal(|topic| topics.contains(topic)).await;
+        match (failure.map_err(RoundError::Retriable)?, job.postponed) {
+            (Some(failure), _) => Err(RoundError::Failed(failure)),
+            (None, Some(cause)) => Err(RoundError::Retriable(cause)),
+            (None, None) => Ok(()),
+        }
     }
 
     fn into_job(self) -> ConfigCopy {
@@ -133,8 +149,11 @@ impl ConfigSync {
             context: self.context,
             exclude: self.exclude,
             hold: self.hold,
+            synced: self.synced,
             upstream_version: None,
             is_last: false,
+            compared: Compared::All,
+            postponed: None,
             ledger: Ledger::default(),
             begun: Instant::now(),
             next_comparison: Instant::now(),
@@ -148,12 +167,16 @@ struct ConfigCopy {
     context: MirrorContext,
     exclude: NamePatterns,
     hold: mpsc::Sender<Arc<str>>,
+    synced: SyncedConfigs,
     /// The version of the source's state topic at the last round. A change triggers a full
     /// comparison.
     upstream_version: Option<u64>,
     /// True if mirroring of the topics stops after this round. Such a round does not report
     /// rejected configs, because the regular rounds have already done so.
     is_last: bool,
+    compared: Compared,
+    /// The latest error that another attempt may not get.
+    postponed: Option<String>,
     /// The changes that failed recently, so that they are not retried in every round.
     ledger: Ledger,
     /// The time origin for `ledger`.
@@ -170,8 +193,9 @@ struct ConfigCopy {
 #[derive(Debug)]
 struct HeldTopic {
     topic_ids: BySide<TopicId>,
-    /// The config values that mirroring needed to know when the overrides were applied.
-    hold: Hold,
+    /// The config values that mirroring needed to know when the overrides were applied. `None`
+    /// while they are being applied.
+    hold: Option<Hold>,
     /// The configs to restore when mirroring of the topic stops.
     restored: Vec<ConfigChange>,
 }
@@ -193,6 +217,8 @@ struct DueChanges {
     differences: Vec<ClusterDifference>,
     /// The first error that an operator should read.
     failure: Option<String>,
+    /// The topics that were compared, each with the hash of its configs on the source.
+    hashes: BTreeMap<Arc<str>, u64>,
 }
 
 impl DueChanges {
@@ -218,8 +244,7 @@ impl ReportedJob for ConfigCopy {
     /// Runs one round. Returns `None` if no topic has config overrides, if only the retention was
     /// checked, or if the source is unreachable.
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
-        let set = Arc::clone(&self.context.topics.borrow());
-        let held = self.held_topics(&set);
+        let held = self.held_topics(self.context.states.model().topics(&self.context.mirror));
 
         // Forget the topics that are paused or no longer mirrored, along with their rejected
         // configs.
@@ -250,7 +275,7 @@ impl ReportedJob for ConfigCopy {
             return None;
         }
 
-        let outcome = self.keep_equal(held).await;
+        let outcome = self.keep_equal(|topic| held.contains_key(topic)).await;
         self.next_comparison = Instant::now() + self.context.refresh_interval;
 
         let refused = self.ledger.words();
@@ -287,13 +312,18 @@ impl ReportedJob for ConfigCopy {
 }
 
 impl ConfigCopy {
-    /// Returns the topics that are mirrored and have their config overrides, according to this
-    /// process's view of the state topic.
-    fn held_topics(&self, set: &TopicSet) -> BTreeMap<Arc<str>, HeldTopic> {
-        let records = self.context.states.model().topics(&self.context.mirror);
+    /// Returns the topics that are mirrored and have their config overrides. A regular round leaves
+    /// out those whose overrides are being applied, but a last round has no later chance.
+    fn held_topics(
+        &self,
+        records: BTreeMap<Arc<str>, TopicValue>,
+    ) -> BTreeMap<Arc<str>, HeldTopic> {
+        let set = Arc::clone(&self.context.topics.borrow());
         let held = records.into_iter().filter_map(|(topic, value)| {
-            let TopicGate::Held(hold) = set.topics.get(&topic)?.gate else {
-                return None;
+            let hold = match set.topics.get(&topic).map(|entry| &entry.gate) {
+                Some(TopicGate::Held(hold)) => Some(*hold),
+                _ if self.is_last => None,
+                _ => return None,
             };
             let held = value.is_held().then_some(HeldTopic {
                 topic_ids: topic_ids(&value),
@@ -389,19 +419,26 @@ impl ConfigCopy {
         Ok(())
     }
 
-    /// Syncs the configs of the `held` topics. Returns the first problem that an operator should
+    /// Syncs the configs of the selected topics. Returns the first problem that an operator should
     /// read, if any. Fails with a message if a cluster does not respond.
     async fn keep_equal(
         &mut self,
-        held: BTreeMap<Arc<str>, HeldTopic>,
+        is_selected: impl Fn(&Arc<str>) -> bool,
     ) -> Result<Option<String>, String> {
-        let names: Vec<Arc<str>> = held.keys().cloned().collect();
+        let mut synced = Arc::clone(&self.synced).lock_owned().await;
         let MirrorContext {
+            mirror,
             destination,
             states,
             request_timeout,
             ..
         } = &self.context;
+        let (_, records) = states.records_here(mirror).await.map_err(unreached)?;
+        let mut held = self.held_topics(records);
+        synced.retain(|topic, _| held.contains_key(topic));
+        held.retain(|topic, _| is_selected(topic));
+
+        let names: Vec<Arc<str>> = held.keys().cloned().collect();
         let connection = destination.any(Lane::Changes).await.map_err(unreached)?;
         let defaults = broker_defaults(&connection, states, *request_timeout)
             .await
@@ -409,8 +446,18 @@ impl ConfigCopy {
 
         let mut due = DueChanges::default();
         for names in names.chunks(TOPICS_AT_ONCE) {
-            self.compare_chunk(names, &held, &defaults, &mut due)
+            self.compare_chunk(names, &held, &defaults, &synced, &mut due)
                 .await?;
+        }
+
+        // A topic with a difference is compared again, whatever becomes of its changes.
+        synced.append(&mut due.hashes);
+        let differing = due
+            .differences
+            .iter()
+            .filter_map(|one| one.subject.topic.as_ref());
+        for topic in due.topics().into_iter().chain(differing) {
+            synced.remove(topic);
         }
         if !self.is_last {
             let lower_limits = std::mem::take(&mut due.lower_limits);
@@ -467,6 +514,7 @@ impl ConfigCopy {
         names: &[Arc<str>],
         held: &BTreeMap<Arc<str>, HeldTopic>,
         defaults: &Configs,
+        synced: &BTreeMap<Arc<str>, u64>,
         due: &mut DueChanges,
     ) -> Result<(), String> {
         // The source topic may itself be the destination of another mirror, and have config
@@ -479,24 +527,43 @@ impl ConfigCopy {
         };
         let restored_before: Vec<_> = names.iter().map(restored).collect();
 
-        let (at_source, at_destination) = futures::join!(
-            self.describe(&self.context.source, names),
-            self.describe(&self.context.destination, names),
-        );
-        let mut at_source = self.readable(Side::Source, at_source?, due);
-        let mut at_destination = self.readable(Side::Destination, at_destination?, due);
+        let at_source = self.describe(&self.context.source, names).await?;
+        let mut at_source = self.readable(Side::Source, at_source, due);
         upstream.catch_up(&self.context.source).await;
 
-        let storage = TieredStorage::of(&self.context.destination);
+        let mut originals = BTreeMap::new();
         for (topic, before) in names.iter().zip(restored_before) {
-            if let Some(original) = at_source.remove(topic)
-                && let Some(copy) = at_destination.remove(topic)
-                && let Some(held_topic) = held.get(topic)
+            let Some(configs) = at_source.remove(topic) else {
+                continue;
+            };
+            let restored = [before, restored(topic)].concat();
+            let topic_ids = held
+                .get(topic)
+                .map(|held| (held.topic_ids.source, held.topic_ids.destination));
+            let hash = BuildHasherDefault::<DefaultHasher>::new()
+                .hash_one((&configs, &restored, topic_ids));
+            if self.compared == Compared::All || synced.get(topic) != Some(&hash) {
+                originals.insert(
+                    Arc::clone(topic),
+                    (SourceTopic::new(configs, &restored), hash),
+                );
+            }
+        }
+        if originals.is_empty() {
+            return Ok(());
+        }
+
+        let names = Vec::from_iter(originals.keys().cloned());
+        let at_destination = self.describe(&self.context.destination, &names).await?;
+        let storage = TieredStorage::of(&self.context.destination);
+        for (topic, copy) in self.readable(Side::Destination, at_destination, due) {
+            if let Some((original, hash)) = originals.get(&topic)
+                && let Some(held_topic) = held.get(&topic)
             {
-                let original = SourceTopic::new(original, &[before, restored(topic)].concat());
                 let copy = with_defaults_of(defaults, copy);
-                self.compare(topic, &original, &copy, held_topic, &storage, due)
+                self.compare(&topic, original, &copy, held_topic, &storage, due)
                     .await;
+                due.hashes.insert(topic, *hash);
             }
         }
         Ok(())
@@ -538,7 +605,7 @@ impl ConfigCopy {
     /// Returns the configs of the topics that the cluster could describe. The first error is stored
     /// in `due`.
     fn readable(
-        &self,
+        &mut self,
         side: Side,
         described: Vec<(Arc<str>, Result<Configs, Refusal>)>,
         due: &mut DueChanges,
@@ -550,8 +617,7 @@ impl ConfigCopy {
                     readable.insert(topic, configs);
                 }
                 Err(refusal) => {
-                    let tools = self.context.tools(side);
-                    let message = error_message(&tools, &topic, "DescribeConfigs", &refusal);
+                    let message = self.note_refusal(side, &topic, "DescribeConfigs", &refusal);
                     due.failure = due.failure.take().or(message);
                 }
             }
@@ -592,7 +658,9 @@ impl ConfigCopy {
         let source = capped(source, 0);
         let needs_new_overrides =
             is_to_be_held_anew(&source, &destination, &held_topic.restored, exclude)
-                || tombstones_kept(&source.effective) != held_topic.hold.tombstones_kept;
+                || held_topic
+                    .hold
+                    .is_none_or(|hold| tombstones_kept(&source.effective) != hold.tombstones_kept);
 
         let tiering = storage
             .missing_configs(&source, &destination.effective, &self.exclude)
@@ -693,9 +761,22 @@ impl ConfigCopy {
         }
 
         Ok(failed.iter().find_map(|(topic, refusal)| {
-            let tools = self.context.destination.tools();
-            error_message(&tools, topic, "AlterConfigs", refusal)
+            self.note_refusal(Side::Destination, topic, "AlterConfigs", refusal)
         }))
+    }
+
+    /// Returns the message for an operator, unless another attempt may succeed.
+    fn note_refusal(
+        &mut self,
+        side: Side,
+        topic: &str,
+        operation: &str,
+        refusal: &Refusal,
+    ) -> Option<String> {
+        self.postponed = Some(format!(
+            "{operation} of topic {topic} on the {side}: {refusal}"
+        ));
+        error_message(&self.context.tools(side), topic, operation, refusal)
     }
 
     fn show_refused(&self, count: usize) {

@@ -1,6 +1,7 @@
 //! Defines `MirrorContext`, which all periodic jobs of a mirror share: the clients for both
 //! clusters, the state topic, the metrics, common timeouts and the shutdown token.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use truemirror_coordinator::{Handle, Upstream};
+use truemirror_domain::failover::stop_stage::StopStage;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::TopicSet;
@@ -62,6 +64,15 @@ impl fmt::Debug for MirrorContext {
 }
 
 impl MirrorContext {
+    /// The topics whose stop is not complete.
+    pub fn stop_stages(&self) -> BTreeMap<Arc<str>, StopStage> {
+        let leaders = self.destination.leaders();
+        let model = self.states.model();
+        model.stop_stages(&self.mirror, |partition| {
+            leaders.partition(partition).is_some()
+        })
+    }
+
     /// Returns the builder of Kafka command lines for one cluster, for use in messages to
     /// operators.
     pub fn tools(&self, side: Side) -> Tools {

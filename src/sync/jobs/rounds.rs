@@ -120,11 +120,18 @@ impl<R: ReportedJob> Runner<'_, R> {
         // appear to be.
         context.states.model().until_loaded().await;
 
-        let late = || RoundError::Failed(format!("the sync took longer than {deadline:?}"));
         let begun = Instant::now();
-        let outcome = timeout(deadline, self.work.round()).await;
-        let Some(outcome) = outcome.unwrap_or_else(|_| Some(Err(late()))) else {
-            return Ok(());
+        let outcome = match timeout(deadline, self.work.round()).await {
+            Ok(Some(outcome)) => outcome,
+            Ok(None) => return Ok(()),
+            // An operator should know, but a switch must wait for the next attempt.
+            Err(_) => {
+                let cause = format!("the sync took longer than {deadline:?}");
+                context
+                    .jobs
+                    .ended(self.job, begun, Err(RoundError::Failed(cause.clone())));
+                return Err(RoundError::Retriable(cause));
+            }
         };
 
         context.jobs.ended(self.job, begun, outcome.clone());

@@ -11,8 +11,8 @@ use super::changes::{
 };
 use super::commands::ReportCommandRequest;
 use super::failovers::{
-    AbandonSourceRequest, BeginSwitchRequest, DescribeCopiesRequest, DescribeSignsRequest,
-    DescribeStopsRequest,
+    AbandonSourceRequest, BeginSwitchRequest, CancelSwitchRequest, DescribeCopiesRequest,
+    DescribeSignsRequest, DescribeStopsRequest,
 };
 use super::followers::DescribeFollowersRequest;
 use super::migration::DescribeApplicationsRequest;
@@ -34,6 +34,8 @@ pub enum OperatorAction {
     Delete,
     /// A switch.
     Switch,
+    /// A switch or failover to the source of a running switch.
+    CancelSwitch,
     Failover,
     /// `truemirror finish`.
     Finish,
@@ -54,8 +56,9 @@ impl OperatorAction {
             Self::Recover => "recover",
             Self::Delete => "delete",
             Self::Switch => "switch",
+            Self::CancelSwitch if typed == Some("switch") => "switch",
             Self::Finish => "finish",
-            Self::Failover | Self::AbandonSource => match typed {
+            Self::Failover | Self::CancelSwitch | Self::AbandonSource => match typed {
                 Some("stop") => "stop",
                 Some("promote") => "promote",
                 _ => "failover",
@@ -141,6 +144,7 @@ changing_calls! {
     RecoverMirrorTopicsRequest: Recover, Topics(topics);
     FinishMirrorRequest: Finish, Topics(topics);
     DeleteClusterMirrorRequest: Delete;
+    CancelSwitchRequest: CancelSwitch;
 }
 
 impl MirrorRequest for BeginSwitchRequest {
@@ -152,8 +156,7 @@ impl MirrorRequest for BeginSwitchRequest {
         })
     }
 
-    /// A preparation is sent as a dry run, but it syncs configs and offsets, and replaces the
-    /// preparation that an operator may be about to confirm.
+    /// A preparation is sent as a dry run, but it syncs configs and offsets.
     fn needs_operator(&self) -> bool {
         !self.dry_run || self.preparation_id != 0
     }

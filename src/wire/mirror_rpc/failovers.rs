@@ -23,7 +23,7 @@ wire_api! {
 }
 
 wire_struct! {
-    /// Starts a switch, unless the readiness check finds a blocker.
+    /// Starts a switch, which is aborted at once if the readiness check finds a blocker.
     pub struct BeginSwitchRequest {
         mirror_name: Arc<str> [0..],
         options: SwitchOptionsFields [0..],
@@ -35,8 +35,10 @@ wire_struct! {
     }
     tagged {
         /// A number that the command chooses, or 0. With `dry_run`, the request prepares the switch
-        /// under this number. Without, it confirms that preparation.
+        /// under this number.
         0 => preparation_id: i64 [0..],
+        /// The operator has declined, so the preparation can end.
+        1 => is_declined: bool [0..],
     }
 }
 
@@ -47,11 +49,46 @@ wire_struct! {
         switch: SwitchResult [0..],
     }
     tagged {
-        /// The preparation is still running, or is no longer valid. No switch has begun.
+        /// The preparation is still running.
         0 => is_unprepared: bool [0..],
         /// For a preparation: the switch sets a write fence, even if the request did not ask for
         /// one.
         1 => has_fence: bool [0..],
+    }
+}
+
+wire_api! {
+    "CancelSwitch" key 10011, versions 0..=0, flexible from 0:
+    CancelSwitchRequest => CancelSwitchResponse
+}
+
+wire_struct! {
+    /// Aborts the mirror's switch if it has one of the selected topics. It succeeds once the source
+    /// is writable again, and fails with POLICY_VIOLATION after the point of no return.
+    pub struct CancelSwitchRequest {
+        mirror_name: Arc<str> [0..],
+        /// The named topics.
+        names: Vec<Arc<str>> [0..],
+        /// Regular expressions for the whole names of further topics.
+        patterns: Vec<Arc<str>> [0..],
+        /// The switch that a dry run has found, or 0 for the running one.
+        switch_id: i32 [0..],
+        dry_run: bool [0..],
+        /// The process must not forward the request.
+        is_forwarded: bool [0..],
+    }
+}
+
+wire_struct! {
+    pub struct CancelSwitchResponse {
+        error_code: ErrorCode [0..],
+        error_message: Option<Arc<str>> [0..],
+        /// 0 if there is no such switch.
+        switch_id: i32 [0..],
+        /// All topics of the switch.
+        topics: Vec<Arc<str>> [0..],
+        /// The selected topics that an earlier command has made active on the destination.
+        moved_topics: Vec<Arc<str>> [0..],
     }
 }
 

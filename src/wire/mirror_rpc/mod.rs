@@ -95,6 +95,7 @@ mirror_responses! {
     RecoverMirrorTopicsResponse
     DescribeReadinessResponse
     BeginSwitchResponse
+    CancelSwitchResponse
     AbandonSourceResponse
     DescribeStopsResponse
     DescribeCopiesResponse

@@ -413,6 +413,7 @@ async fn a_process_that_coordinates_no_mirror_notices_a_new_delete_retention_ms_
         context,
         exclude: NamePatterns::default(),
         hold,
+        synced: Arc::default(),
     };
     running.spawn(configs.run());
     // Both topics are checked repeatedly, but only the changed one is reported.

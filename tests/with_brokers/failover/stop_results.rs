@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use truemirror_config::Security;
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::peer::Peers;
-use truemirror_wire::error_code::ErrorCode;
+
 use truemirror_wire::mirror_rpc::{ALL_TOPICS, BeginSwitchRequest};
 use truemirror_wire::switch_record::SwitchOptionsFields;
 
@@ -165,11 +165,10 @@ async fn a_switch_is_rejected_when_not_ready_and_a_failover_when_it_would_exceed
         .call(&listener.parse().unwrap(), &request, HANG)
         .await
         .unwrap();
-    assert_eq!(
-        response.error_code,
-        ErrorCode::POLICY_VIOLATION,
-        "{response:?}"
-    );
+    assert_eq!(response.switch.id, 1, "{response:?}");
+    daemon
+        .wait_logged(&["the switch was aborted", "is paused"])
+        .await;
 
     let limited = [
         "stop",

@@ -215,10 +215,36 @@ impl Service for Scripted {
     }
 
     async fn describe_stops(&self, request: DescribeStopsRequest) -> DescribeStopsResponse {
-        if self.0.lock().unwrap().refuses_results && !request.only_progress {
+        let script = self.0.lock().unwrap();
+        if script.refuses_results && !request.only_progress {
             return DescribeStopsResponse::refused(ErrorCode::UNKNOWN_SERVER_ERROR, None);
         }
-        DescribeStopsResponse::default()
+        if script.is_reading_states {
+            let message = Some("the process is still reading the state topic".into());
+            return DescribeStopsResponse::refused(
+                ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+                message,
+            );
+        }
+
+        let is_unwritable = |topic: &&DescribedMirrorTopic| {
+            let mut partitions = topic.partitions.iter();
+            topic.write_denied
+                || !topic.held_configs.is_empty()
+                || partitions.any(|partition| &*partition.state_value != "STOPPED")
+        };
+        let topics = script
+            .describe
+            .mirrors
+            .iter()
+            .flat_map(|mirror| &mirror.topics);
+        let names = topics
+            .filter(is_unwritable)
+            .map(|topic| Arc::clone(&topic.topic_name));
+        DescribeStopsResponse {
+            becoming_writable: names.collect(),
+            ..DescribeStopsResponse::default()
+        }
     }
 
     async fn describe_signs(&self, _: DescribeSignsRequest) -> DescribeSignsResponse {

@@ -325,7 +325,7 @@ async fn an_observer_may_send_dry_runs_but_may_not_prepare_a_switch_or_approve_a
     only_dry_runs_are_allowed! {
         StartMirrorTopicsRequest StopMirrorTopicsRequest PauseMirrorTopicsRequest
         ResumeMirrorTopicsRequest RecoverMirrorTopicsRequest DeleteClusterMirrorRequest
-        BeginSwitchRequest FinishMirrorRequest
+        BeginSwitchRequest CancelSwitchRequest FinishMirrorRequest
     }
 
     let preparation = BeginSwitchRequest {

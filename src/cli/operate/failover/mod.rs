@@ -23,6 +23,7 @@ use self::outside_positions::SignSearch;
 use self::preview::{Approved, Preview};
 use self::result::{Results, dead_source_warning};
 use super::arguments::FailoverFlags;
+use super::cancel::Cancelled;
 use super::change::{Change, ChangeResponse, TopicCommand};
 use super::connection::findings;
 use super::connection::findings::VerdictUrgency;
@@ -97,6 +98,13 @@ pub async fn fail_over(target: &Target, flags: &FailoverFlags) -> Result<u8, Ope
             match never {}
         }
     }
+}
+
+/// Prints the JSON of a command that has only cancelled the opposite switch, and so lost nothing.
+pub(crate) fn print_cancelled(cancelled: &Cancelled) -> Result<(), OperateError> {
+    let results = Results::default();
+    let positions = SignSearch::default().positions(&[]);
+    print(&(to_json(&results.json(&cancelled.mirror, true, positions)) + "\n"))
 }
 
 async fn fail_over_and_report(

@@ -2,6 +2,7 @@
 //! a pair, and finds a running process for that mirror at either site. It decides by the verdicts
 //! of the processes, which also name each mirror's clusters. It changes nothing.
 
+use truemirror_domain::reasons::Code;
 use truemirror_preflight::survey;
 use truemirror_readiness::{Depth, Report, Verdict};
 
@@ -45,11 +46,7 @@ pub(crate) enum Choice<'a> {
     Named,
     /// For a switch or failover: by name or by the cluster in `--to`. Never by the current
     /// direction, because repeating the command would then move the clients back.
-    Move {
-        /// The name of the command, for advice.
-        verb: &'static str,
-        to: Option<&'a str>,
-    },
+    Move { to: Option<&'a str> },
 }
 
 impl<'a> Choice<'a> {
@@ -72,67 +69,154 @@ pub(crate) async fn find_target(
     route_args: &RouteArgs,
     choice: Choice<'_>,
 ) -> Result<Target, OperateError> {
-    let route = Route::new(&args.server, route_args)?;
-    // A name without --to needs no verdict.
-    let sufficient_name = match choice.destination() {
-        Some(_) => None,
-        None => args.name(),
-    };
+    let search = Search::begin(args, route_args).await?;
+    Box::pin(search.target(choice)).await
+}
 
-    let nearest = route.nearest().await;
-    let older = match &nearest {
-        Err(OperateError::OlderVersion(older)) => Some(older.clone()),
-        Ok(_) | Err(_) => None,
-    };
-    let (mut responder, verdicts) = match nearest {
-        Ok(responder) => {
-            let verdicts = responder.report.mirrors.clone();
-            (Some(responder), verdicts)
+/// The search for a command's target, once the nearest process has responded or failed to.
+pub(crate) struct Search<'a> {
+    args: &'a MirrorArgs,
+    route_args: &'a RouteArgs,
+    route: Route,
+    nearest: Result<Responder, OperateError>,
+}
+
+impl<'a> Search<'a> {
+    pub(crate) async fn begin(
+        args: &'a MirrorArgs,
+        route_args: &'a RouteArgs,
+    ) -> Result<Self, OperateError> {
+        let route = Route::new(&args.server, route_args)?;
+        let nearest = route.nearest().await;
+        Ok(Self {
+            args,
+            route_args,
+            route,
+            nearest,
+        })
+    }
+
+    /// The mirror whose running switch leaves the cluster that the command names, with a process
+    /// that runs it. `None` if there is no such switch, or if no such process responds.
+    pub(crate) async fn opposite_switch(&self, to: Option<&str>) -> Option<Target> {
+        let Responder { listener, report } = self.nearest.as_ref().ok()?;
+        let verdict = opposite_switch(&report.mirrors, self.args.name(), to)?;
+        let mirror = &verdict.mirror;
+
+        let mut server = listener.clone();
+        if !verdict.is_local {
+            let request = Depth::Contact.request(Some(mirror), SEARCH_TIMEOUT);
+            let report = request_report(listener, &request, 2 * SEARCH_TIMEOUT).await;
+            let verdicts = report.iter().flat_map(|report| &report.mirrors);
+            let members = verdicts.flat_map(|verdict| member_listeners(verdict, listener));
+            server = self
+                .route
+                .running(mirror, members.collect())
+                .await?
+                .listener;
         }
-        Err(error @ OperateError::OtherDeployment(_)) => return Err(error),
-        Err(error) => match (&route.config, sufficient_name) {
-            (Some(config), _) if route_args.is_config_given || sufficient_name.is_none() => {
-                let verdicts =
-                    survey::verdicts::of_file(config, Depth::Contact, SEARCH_TIMEOUT / 2);
-                (None, verdicts.await)
+        Some(Target {
+            server,
+            mirror: mirror.clone(),
+            clusters: Clusters::of(verdict.clone()),
+        })
+    }
+
+    pub(crate) async fn target(self, choice: Choice<'_>) -> Result<Target, OperateError> {
+        let Self {
+            args,
+            route_args,
+            route,
+            nearest,
+        } = self;
+        // A name without --to needs no verdict.
+        let sufficient_name = match choice.destination() {
+            Some(_) => None,
+            None => args.name(),
+        };
+
+        let older = match &nearest {
+            Err(OperateError::OlderVersion(older)) => Some(older.clone()),
+            Ok(_) | Err(_) => None,
+        };
+        let (mut responder, verdicts) = match nearest {
+            Ok(responder) => {
+                let verdicts = responder.report.mirrors.clone();
+                (Some(responder), verdicts)
             }
-            // No process responds. The command will report that error when it sends its own
-            // request.
-            (_, Some(name)) => return Ok(Target::new(args.server.clone(), name)),
-            (_, None) => return Err(error),
-        },
-    };
-    let listener = match &responder {
-        Some(responder) => responder.listener.clone(),
-        None => route.listeners.last().unwrap_or(&args.server).clone(),
-    };
+            Err(error @ OperateError::OtherDeployment(_)) => return Err(error),
+            Err(error) => match (&route.config, sufficient_name) {
+                (Some(config), _) if route_args.is_config_given || sufficient_name.is_none() => {
+                    let verdicts =
+                        survey::verdicts::of_file(config, Depth::Contact, SEARCH_TIMEOUT / 2);
+                    (None, verdicts.await)
+                }
+                // No process responds. The command will report that error when it sends its own
+                // request.
+                (_, Some(name)) => return Ok(Target::new(args.server.clone(), name)),
+                (_, None) => return Err(error),
+            },
+        };
+        let listener = match &responder {
+            Some(responder) => responder.listener.clone(),
+            None => route.listeners.last().unwrap_or(&args.server).clone(),
+        };
 
-    let (mirror, clusters) = match sufficient_name {
-        Some(name) if !verdicts.iter().any(|verdict| verdict.mirror == name) => {
-            (name.to_owned(), Clusters::unnamed(name))
-        }
-        _ => {
-            let choosing = choose_mirror(&route, verdicts, args.name(), choice, responder.as_mut());
-            let verdict = Box::pin(choosing).await?;
-            if responder.is_none() || !verdict.is_local {
-                // An older process must not hide one that can run a failover, so it is reported only
-                // if there is no other.
-                let found = find_process(&route, &verdict, &listener, choice).await;
-                responder = Some(found.map_err(|error| older.map_or(error, OperateError::from))?);
+        let (mirror, clusters) = match sufficient_name {
+            Some(name) if !verdicts.iter().any(|verdict| verdict.mirror == name) => {
+                (name.to_owned(), Clusters::unnamed(name))
             }
-            (verdict.mirror.clone(), Clusters::of(verdict))
-        }
+            _ => {
+                let choosing =
+                    choose_mirror(&route, verdicts, args.name(), choice, responder.as_mut());
+                let verdict = Box::pin(choosing).await?;
+                if responder.is_none() || !verdict.is_local {
+                    // An older process must not hide one that can run a failover, so it is reported only
+                    // if there is no other.
+                    let found = find_process(&route, &verdict, &listener, choice).await;
+                    responder =
+                        Some(found.map_err(|error| older.map_or(error, OperateError::from))?);
+                }
+                (verdict.mirror.clone(), Clusters::of(verdict))
+            }
+        };
+
+        let server = match responder {
+            Some(responder) => healthy_listener(responder, &mirror).await,
+            None => listener,
+        };
+        Ok(Target {
+            server,
+            mirror,
+            clusters,
+        })
+    }
+}
+
+/// The one mirror that is switching topics away from the cluster that `--mirror` and `--to` name.
+fn opposite_switch<'v>(
+    verdicts: &'v [Verdict],
+    name: Option<&str>,
+    to: Option<&str>,
+) -> Option<&'v Verdict> {
+    let leads_to = |to: &str| {
+        verdicts
+            .iter()
+            .any(|verdict| verdict.destination.name == to)
+    };
+    let is_named = |verdict: &Verdict| match (name, to) {
+        (_, Some(to)) if verdict.source.name != to => false,
+        (Some(name), _) if verdict.pair.as_deref() == Some(name) => true,
+        (Some(name), Some(_)) => verdict.mirror == name,
+        // Without a pair, --to may mean another mirror that leads to the same cluster.
+        (None, Some(to)) => verdict.pair.is_some() || !leads_to(to),
+        (_, None) => false,
     };
 
-    let server = match responder {
-        Some(responder) => healthy_listener(responder, &mirror).await,
-        None => listener,
-    };
-    Ok(Target {
-        server,
-        mirror,
-        clusters,
-    })
+    let mut switching = verdicts
+        .iter()
+        .filter(|verdict| verdict.has(Code::SwitchRuns) && is_named(verdict));
+    switching.next().filter(|_| switching.next().is_none())
 }
 
 /// The verdict of the mirror that the command refers to. If the first report leaves the mirror's

@@ -5,12 +5,14 @@
 mod follow;
 mod split;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use truemirror_domain::failover::switch::PREPARATION_LIFETIME;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_host::random::random;
@@ -23,6 +25,7 @@ use truemirror_wire::switch_record::{SwitchOptionsFields, SwitchResult};
 
 use self::follow::{aborted_text, done_text, follow, phase_times, unknown_outcome_text};
 use super::arguments::SwitchFlags;
+use super::cancel::Cancelled;
 use super::connection::findings::{self, CLUSTER_TIMEOUT};
 use super::connection::server::{OperateError, Server, ServerArgs};
 use super::inspect::applications;
@@ -56,6 +59,20 @@ pub struct SwitchDetails {
     /// `None` unless the process has looked for clients.
     active_clients: Option<Vec<String>>,
     warnings: Vec<String>,
+}
+
+impl CommandSummary<SwitchDetails> {
+    /// Notes that the command has only cancelled the opposite switch.
+    pub(crate) fn note(&mut self, cancelled: &Cancelled, dry_run: bool) -> Outcome {
+        self.mirror = Some(cancelled.mirror.clone());
+        self.details.topics = strings(&cancelled.topics);
+        self.details.writable = !dry_run;
+        if dry_run {
+            Outcome::Ready
+        } else {
+            Outcome::Done
+        }
+    }
 }
 
 fn strings(texts: &[Arc<str>]) -> Vec<String> {
@@ -133,7 +150,7 @@ const fn is_running(result: &SwitchResult) -> bool {
 enum Request {
     DryRun,
     Prepare(i64),
-    Confirm(i64),
+    Decline(i64),
     Switch,
 }
 
@@ -238,10 +255,16 @@ impl SwitchCommand<'_> {
             ))?;
             self.consent.ensure_possible()?;
             eprint(&self.prepared_text(flags.fence || response.has_fence))?;
-            self.consent
+            if let Err(declined) = self
+                .consent
                 .obtain(&format!("switch to {destination}"))
-                .await?;
-            result = self.send(Request::Confirm(preparation_id)).await?.switch;
+                .await
+            {
+                // If this is lost, the preparation expires.
+                self.send_once(Request::Decline(preparation_id)).await.ok();
+                return Err(declined);
+            }
+            result = self.send(Request::Switch).await?.switch;
         }
 
         if is_running(&result) {
@@ -324,7 +347,7 @@ impl SwitchCommand<'_> {
         mut result: SwitchResult,
         verdict: &SwitchVerdict,
     ) -> Result<Outcome, OperateError> {
-        if !self.has_moved_all(verdict, &[])? {
+        if !self.has_moved_all(verdict, verdict.due.clone())? {
             self.consent.ensure_possible()?;
             return Ok(Outcome::Blocked);
         }
@@ -419,7 +442,8 @@ impl SwitchCommand<'_> {
 
         let moved = last.topics.iter().cloned().collect();
         self.say(&clients_text(self.server, self.mirror, self.clusters, &moved).await)?;
-        if !self.has_moved_all(verdict, &last.topics)? {
+        let left = Box::pin(self.left_behind(verdict, &last.topics)).await;
+        if !self.has_moved_all(verdict, left)? {
             return Ok(Outcome::Incomplete);
         }
         self.summary.details.writable = true;
@@ -443,17 +467,33 @@ impl SwitchCommand<'_> {
         Ok(outcome)
     }
 
-    /// Checks that all topics that the switch had to move (`verdict.due`) are in `moved`, as exit
-    /// code 0 promises. Otherwise prints the missing ones and returns false.
-    fn has_moved_all(
-        &mut self,
-        verdict: &SwitchVerdict,
-        moved: &[Arc<str>],
-    ) -> Result<bool, OperateError> {
+    /// The topics that the switch had to move, but that are not among the `moved` ones.
+    async fn left_behind(&self, verdict: &SwitchVerdict, moved: &[Arc<str>]) -> BTreeSet<Arc<str>> {
         let mut due = verdict.due.clone();
         for topic in moved {
             due.remove(topic);
         }
+        if due.is_empty() {
+            return due;
+        }
+
+        // The verdict is from before the confirmation, and a topic may have been deleted since.
+        let current = findings::request_switch_verdict(self.server, self.mirror, &self.selection);
+        let is_uncertain =
+            |finding: &Finding| finding.is(Code::ClusterSilent) || finding.is(Code::NotChecked);
+        match current.await {
+            Ok(current) if !current.findings.iter().any(is_uncertain) => &due & &current.due,
+            Ok(_) | Err(_) => due,
+        }
+    }
+
+    /// Checks that no topic is still `due` to move, as exit code 0 promises. Otherwise prints them
+    /// and returns false.
+    fn has_moved_all(
+        &mut self,
+        verdict: &SwitchVerdict,
+        due: BTreeSet<Arc<str>>,
+    ) -> Result<bool, OperateError> {
         if due.is_empty() {
             return Ok(true);
         }
@@ -475,23 +515,20 @@ impl SwitchCommand<'_> {
     }
 
     /// Sends the request, and waits for a preparation to end.
-    async fn send(&self, mut kind: Request) -> Result<BeginSwitchResponse, OperateError> {
-        // The process ends a preparation after `--timeout`, unless another one takes over.
-        let deadline = Instant::now() + self.server.timeout + CALL_TIMEOUT;
+    async fn send(&self, kind: Request) -> Result<BeginSwitchResponse, OperateError> {
+        // The process ends a preparation after `--timeout`, and that of another switch may be first.
+        let deadline = Instant::now() + self.server.timeout.saturating_mul(2) + CALL_TIMEOUT;
         loop {
             if let Some(response) = self.send_once(kind).await? {
                 return Ok(response);
             }
 
-            if matches!(kind, Request::Confirm(_)) {
-                eprint("The preparation is no longer valid, so the switch repeats its checks.\n")?;
-                kind = Request::Switch;
-            } else if Instant::now() >= deadline {
+            if Instant::now() >= deadline {
                 return Err(OperateError::Refused {
                     what: format!("mirror {}", self.mirror),
                     code: ErrorCode::REQUEST_TIMED_OUT,
                     message: Some(
-                        "the preparation keeps starting over, and nothing was changed; check that \
+                        "the preparation has not ended, and nothing was changed; check that \
                          nobody else runs a switch, and try again"
                             .into(),
                     ),
@@ -500,23 +537,25 @@ impl SwitchCommand<'_> {
         }
     }
 
-    /// Returns `None` if the preparation is still running or is no longer valid.
+    /// Returns `None` if the preparation is still running.
     async fn send_once(&self, kind: Request) -> Result<Option<BeginSwitchResponse>, OperateError> {
         let options = SwitchOptions {
             names: self.selection.names.clone(),
             patterns: self.selection.patterns.texts().map(Arc::from).collect(),
             fence: self.flags.fence,
             raise_epochs: self.flags.raise_epochs,
+            ignore_rights: self.flags.ignore_rights,
             timeout: self.server.timeout,
         };
         let request = BeginSwitchRequest {
             mirror_name: self.mirror.into(),
             options: SwitchOptionsFields::of(&options),
-            dry_run: matches!(kind, Request::DryRun | Request::Prepare(_)),
+            dry_run: kind != Request::Switch,
+            is_declined: matches!(kind, Request::Decline(_)),
             ignore_rights: self.flags.ignore_rights,
             is_forwarded: false,
             preparation_id: match kind {
-                Request::Prepare(id) | Request::Confirm(id) => id,
+                Request::Prepare(id) | Request::Decline(id) => id,
                 Request::DryRun | Request::Switch => 0,
             },
         };

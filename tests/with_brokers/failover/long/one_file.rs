@@ -188,12 +188,13 @@ async fn live() {
             for node in active.broker_ids().into_iter().chain([CONTROLLER_ID]) {
                 active.kill(node);
             }
-            let printed = try_line(directory, "truemirror status").await.unwrap_err();
-            assert!(
-                printed.contains(&format!("{from} is unreachable"))
-                    && printed.contains(&format!("failover --to {to}")),
-                "{printed}"
-            );
+            poll_until("status advises a failover", async || {
+                let printed = try_line(directory, "truemirror status").await.unwrap_err();
+                let advises = printed.contains(&format!("{from} is unreachable"))
+                    && printed.contains(&format!("failover --to {to}"));
+                advises.then_some(()).ok_or(printed)
+            })
+            .await;
             run(directory, &format!("truemirror failover --to {to} --yes")).await;
             active.start_all();
             active.wait_ready().await;
