@@ -49,7 +49,7 @@ const TOPIC_CONFIGS: [&[(&str, &str)]; 7] = [
     &[("message.timestamp.type", "LogAppendTime")],
 ];
 
-/// A topic as the applications first created it.
+/// A topic as the applications want it.
 #[derive(Debug)]
 pub(super) struct Topic {
     /// The effective topic configs, including the cluster's defaults.
@@ -287,6 +287,24 @@ impl Applications {
                 partitions,
             },
         );
+    }
+
+    /// Lets the owner of a topic change a config: one that the mirror overrides, or one that it syncs.
+    pub(super) fn change_config(&mut self) {
+        let name = one_of(&self.partitions()).topic;
+        let topic = self.topics.get_mut(&name).unwrap();
+        let key = if topic.configs["retention.ms"] == "-1" {
+            "delete.retention.ms"
+        } else {
+            one_of(&["retention.ms", "delete.retention.ms"])
+        };
+        let value = (1_000_000_000 + below(1_000)).to_string();
+        info!(topic = %name, key, value, "an owner changes a config");
+
+        topic.configs.insert(key.into(), value.clone());
+        let mut state = self.cluster.state();
+        let configs = &mut state.topics.get_mut(&name).unwrap().configs;
+        configs.insert(key.into(), value);
     }
 
     pub(super) fn add_partition(&mut self) {

@@ -343,9 +343,8 @@ impl MirroredClusters<'_> {
         Ok(())
     }
 
-    /// Checks that each topic of the copy has the configs with which the applications first created
-    /// it.
-    pub(super) fn has_first_configs(&self) -> Result<(), String> {
+    /// Checks that each topic of the copy has the configs that its owner has set.
+    pub(super) fn has_owners_configs(&self) -> Result<(), String> {
         let copy = self.copy.state();
         let topics = self.applications.topics().iter();
         for (name, topic) in topics.filter(|(name, _)| copy.topics.contains_key(*name)) {

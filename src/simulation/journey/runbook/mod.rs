@@ -14,6 +14,7 @@ mod lost_work;
 pub(super) mod old_sources;
 mod one_way;
 mod outages;
+mod prompts;
 mod remedies;
 mod switches;
 
@@ -740,7 +741,7 @@ impl<'w> Operator<'w> {
                     "a stop ends {}: {}: {}-{}",
                     row["state"], row["errorMessage"], row["topic"], row["partition"]
                 )),
-                None => self.check(mirror, |clusters| clusters.has_first_configs()),
+                None => self.check(mirror, |clusters| clusters.has_owners_configs()),
             }
         })
         .await;

@@ -43,7 +43,7 @@ fn has_given_up(outcome: &Outcome) -> bool {
         .contains("the source is still active for the mirrored topics")
 }
 
-fn switch_words(fences: bool) -> String {
+pub(super) fn switch_words(fences: bool) -> String {
     let flag = if fences { " --fence" } else { "" };
     format!("switch --all --yes --timeout 20s{flag}")
 }
@@ -68,7 +68,11 @@ impl<'w> Operator<'w> {
             if chance(15) {
                 Box::pin(operator.switch_with_busy_producer()).await;
             }
-            Box::pin(operator.switch()).await;
+            if chance(35) {
+                Box::pin(operator.switch_beside_second_operator()).await;
+            } else {
+                Box::pin(operator.switch()).await;
+            }
         }
 
         Box::pin(operator.await_equal_copies()).await;
@@ -99,7 +103,7 @@ impl<'w> Operator<'w> {
     }
 
     /// Returns, for each topic of the applications, whether an ACL denies Write to this principal.
-    fn denials(&self, cluster: &Kafka, principal: &str) -> Vec<bool> {
+    pub(super) fn denials(&self, cluster: &Kafka, principal: &str) -> Vec<bool> {
         let applications = self.world.applications.borrow();
         let state = cluster.state();
         let topics = applications.topics().keys();
@@ -141,7 +145,7 @@ impl<'w> Operator<'w> {
         });
         assert_eq!(alarm, None, "an alarm has no forgotten producer");
 
-        self.check(standby, |clusters| clusters.has_first_configs())
+        self.check(standby, |clusters| clusters.has_owners_configs())
             .unwrap_or_else(|fault| panic!("at the active cluster {fault}"));
         let sentence = format!("The active cluster is {}", active.bootstrap_servers()[0]);
         let names_it = |outcome: &Outcome| outcome.output.contains(&sentence);
@@ -151,7 +155,7 @@ impl<'w> Operator<'w> {
 
     /// Lets the applications work for a moment, so that the mirror may not know their newest topics
     /// and partitions yet.
-    fn surprise_mirror(&self) {
+    pub(super) fn surprise_mirror(&self) {
         (0..below(8)).for_each(|_| self.world.let_applications_work(Events::All));
         let mut applications = self.world.applications.borrow_mut();
         match below(10) {
@@ -178,7 +182,7 @@ impl<'w> Operator<'w> {
     }
 
     /// Waits until the reverse mirror has started replicating, and has caught up.
-    async fn await_turn(&mut self) {
+    pub(super) async fn await_turn(&mut self) {
         let mirror = self.copying();
         self.await_mirroring(mirror, &mut Announcements::default())
             .await;
@@ -362,7 +366,7 @@ impl<'w> Operator<'w> {
         world.may_grow.set(true);
     }
 
-    fn stop_applications(&self) {
+    pub(super) fn stop_applications(&self) {
         let mut applications = self.world.applications.borrow_mut();
         if applications.is_running() {
             applications.stop();
@@ -376,7 +380,11 @@ impl<'w> Operator<'w> {
         readiness: Option<Readiness>,
     ) {
         let words = switch_words(fences);
-        let mut outcome = Box::pin(self.switch_and_kill(&words, victim)).await;
+        let mut outcome = if victim.is_none() && readiness.is_none() {
+            Some(Box::pin(self.confirm_later(&words, async || self.change_anything())).await)
+        } else {
+            Box::pin(self.switch_and_kill(&words, victim)).await
+        };
         if let (Some(readiness), Some(first)) = (&readiness, &outcome) {
             let judge = self.judge(self.copying(), "at a switch");
             judge.judge_switch(readiness, first);
@@ -528,7 +536,7 @@ impl<'w> Operator<'w> {
             assert!(lost.is_empty(), "a switch loses records: {lost:?}");
             clusters.has_equal_ends(is_clean)?;
             clusters.has_switched_offsets(clusters.applications.last_committed_offsets())?;
-            clusters.has_first_configs()
+            clusters.has_owners_configs()
         })
         .unwrap_or_else(|fault| panic!("after a switch {fault}"));
     }
