@@ -96,8 +96,8 @@ impl Operator<'_> {
             );
         }
 
-        self.repeat_command(self.copying(), &switch_words(false), Outcome::is_done)
-            .await;
+        // Whichever command has won, the applications move.
+        Box::pin(self.repeat_switch(false, None, None)).await;
         self.check(self.copying(), |clusters| {
             let lost = clusters.missing();
             assert!(lost.is_empty(), "two operators lose records: {lost:?}");

@@ -26,7 +26,7 @@ const STEADY_PAUSE: Duration = Duration::from_millis(400);
 
 /// The thing that dies in the middle of a switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Victim {
+pub(super) enum Victim {
     Command,
     Process,
     /// The source cluster. It returns at once, or after the command has ended.
@@ -373,7 +373,7 @@ impl<'w> Operator<'w> {
         }
     }
 
-    async fn repeat_switch(
+    pub(super) async fn repeat_switch(
         &self,
         fences: bool,
         victim: Option<Victim>,
