@@ -32,8 +32,8 @@ fn check_in_time(switch: &SwitchValue, new: &str) -> Result<(), CallError> {
 
     let message = format!(
         "the switch to {new} has passed its point of no return, so it cannot be cancelled. Nothing \
-         was changed. Wait until it has completed, and then switch back if you need to. To see its \
-         progress, run: truemirror status"
+         was changed. Wait until it has completed, and then switch back if you need to. A failover \
+         does not wait if {new} is down. To see the progress, run: truemirror status"
     );
     Err(CallError::new(ErrorCode::POLICY_VIOLATION, message))
 }

@@ -66,25 +66,16 @@ impl MirrorService {
         let result = self.select_and_begin(context, &mut options, is_selected, dry_run);
         let mut result = Box::pin(result).await?;
 
-        let result = if result.was_running {
-            Some(result)
-        } else if result.topics.is_empty() {
-            if !dry_run {
-                let warnings = Box::pin(switcher.repeat(&options)).await;
-                result.active = warnings.into_iter().map(Arc::from).collect();
-            }
-            Some(result)
-        } else if !dry_run {
-            Some(result)
-        } else if request.preparation_id == 0 {
-            Some(switcher.dry_run(options, result).await)
-        } else {
-            Box::pin(
-                switcher
-                    .preparations
-                    .poll(request.preparation_id, options, result),
-            )
-            .await
+        if !dry_run && !result.was_running && result.topics.is_empty() {
+            let warnings = Box::pin(switcher.repeat(&options)).await;
+            result.active = warnings.into_iter().map(Arc::from).collect();
+        }
+
+        let needs_check = dry_run && !result.was_running && !result.topics.is_empty();
+        let result = match request.preparation_id {
+            _ if !needs_check => Some(result),
+            0 => Some(switcher.dry_run(options, result).await),
+            id => Box::pin(switcher.preparations.poll(id, options, result)).await,
         };
         Ok(BeginSwitchResponse {
             is_unprepared: result.is_none(),

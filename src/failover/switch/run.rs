@@ -334,8 +334,8 @@ impl<'s> SwitchRun<'s> {
         }
     }
 
-    /// Syncs the final consumer offsets, ACLs and settings. Clients are waiting, so this reads the groups
-    /// a second time only if the first read leaves a doubt.
+    /// Syncs the final consumer offsets, ACLs and settings. Clients are waiting, so this reads the
+    /// groups a second time only if the first read leaves a doubt.
     async fn sync_last_changes(&mut self) -> Result<(), Event> {
         self.ensure_prepared().await?;
 

@@ -171,8 +171,8 @@ impl<'a> Search<'a> {
                     choose_mirror(&route, verdicts, args.name(), choice, responder.as_mut());
                 let verdict = Box::pin(choosing).await?;
                 if responder.is_none() || !verdict.is_local {
-                    // An older process must not hide one that can run a failover, so it is reported only
-                    // if there is no other.
+                    // An older process must not hide one that can run a failover, so it is reported
+                    // only if there is no other.
                     let found = find_process(&route, &verdict, &listener, choice).await;
                     responder =
                         Some(found.map_err(|error| older.map_or(error, OperateError::from))?);
