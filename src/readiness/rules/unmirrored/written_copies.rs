@@ -80,7 +80,9 @@ pub(crate) fn written_on_active_cluster(
     );
     let remedy = format!(
         "to mirror it to {destination}, with the records from before the deletion, make it \
-         active: truemirror failover --mirror {} --topics {}",
+         active: truemirror failover --mirror {} --topics {}\n\
+         if the topic was deleted intentionally and its records are not needed, delete it on \
+         {source} too",
         facts.pairing?.names.pair,
         in_command(&topics)
     );

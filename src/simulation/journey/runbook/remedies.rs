@@ -294,10 +294,10 @@ impl Operator<'_> {
             };
             self.try_once(attempts, acknowledgement).await;
         } else if asks_for_intent && usage != Usage::Stranded {
-            let side = if advice.code == "deleted-topic-in-use" {
-                1 - site
-            } else {
-                site
+            let named = word_after(text, "delete it on ");
+            let side = match named.filter(|_| advice.code == "deleted-topic-in-use") {
+                Some(address) => usize::from(address.starts_with('b')),
+                None => site,
             };
             info!(side, topic, "the operator completes a deletion");
             self.world.delete_topic(&self.world.clusters[side], topic);
