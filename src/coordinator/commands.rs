@@ -18,15 +18,19 @@ impl ReadModel {
         commands.unwrap_or_default()
     }
 
+    /// The recorded commands of one topic.
+    pub(crate) fn topic_commands(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Commands> {
+        let key = StateKey::Commands(Scope::Topic(Arc::clone(topic)).of(mirror));
+        match self.with_mirror_shard(mirror, |shard| shard.get(&key).cloned())?? {
+            StateValue::Commands(commands) => Some(commands),
+            _ => None,
+        }
+    }
+
     /// The state record of a topic, provided that the mirror has applied its config overrides to
     /// the destination topic since it last started mirroring it.
     pub fn held_copy(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<TopicValue> {
-        let key = StateKey::Commands(Scope::Topic(Arc::clone(topic)).of(mirror));
-        let value = self.with_mirror_shard(mirror, |shard| shard.get(&key).cloned())??;
-        let StateValue::Commands(commands) = value else {
-            return None;
-        };
-
+        let commands = self.topic_commands(mirror, topic)?;
         self.topic(mirror, topic)
             .filter(|record| record.is_held_in_turn(&commands))
     }

@@ -84,9 +84,21 @@ impl Earlier<'_> {
             return None;
         }
 
-        let active_from = there.active_from(name, ids.source).or_else(without_note)?;
+        let active_from = match there.active_from(name, ids.source) {
+            Some(noted) => noted,
+            // A site that has lost the state record of a topic writes no note at its failover.
+            None if self.is_source_promoted(there, &name.topic) => return None,
+            None => without_note()?,
+        };
         let noted_there = there.first_offset(name, ids.reversed());
         Some(noted_here.max(noted_there).max(active_from))
+    }
+
+    /// True if a switch or failover at the source's site has made it active for the topic.
+    fn is_source_promoted(&self, there: &ReadModel, topic: &Arc<str>) -> bool {
+        let pair = self.here.mirror(self.mirror).and_then(|mirror| mirror.pair);
+        let commands = pair.and_then(|pair| there.topic_commands(&pair, topic));
+        commands.is_some_and(|commands| commands.own.is_some())
     }
 
     /// True if the topic has mirrors in both directions, and an operator has chosen its active

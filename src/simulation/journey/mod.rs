@@ -76,6 +76,8 @@ enum Kind {
     CutPaths,
     /// Administrators and deployment tools change both clusters of a pair.
     Life,
+    /// A cluster of a pair loses its state topic, and expires records between two failovers to it.
+    LostState,
     /// The mirror adds a prefix to topic names, or starts at the latest offset.
     OneWay,
     /// The source cluster dies while applications read one topic and write another.
@@ -181,6 +183,14 @@ fn journey(kind: Kind, seed: u64) -> (String, Result<FillsUsed, String>) {
             world.end().await;
             return FillsUsed::new();
         }
+        if kind == Kind::LostState {
+            tokio::select! {
+                () = world.run_events() => {}
+                () = Box::pin(runbook::life::expire_without_state(&world)) => {}
+            }
+            world.end().await;
+            return FillsUsed::new();
+        }
         tokio::select! {
             () = world.run_events() => {}
             () = broker_faults::cause(&world) => {}
@@ -281,6 +291,11 @@ fn mirroring_continues_if_one_of_three_hosts_has_a_working_network() {
 #[test]
 fn two_way_mirroring_recovers_from_random_changes_by_following_the_advice_of_status() {
     assert_all_pass(Kind::Life, 40, &[]);
+}
+
+#[test]
+fn records_that_a_cluster_without_its_state_topic_has_expired_survive_a_failover_to_it() {
+    assert_all_pass(Kind::LostState, 8, &[]);
 }
 
 #[test]

@@ -90,7 +90,7 @@ impl World {
         let clock_behind_ms = if chance(5) { 7_200_000 } else { 0 };
         let loss_percent = if chance(20) { 0.5 } else { 0.0 };
         let has_authorizer = if has_pair {
-            chance(85) || [Kind::Life, Kind::Churn].contains(&kind)
+            chance(85) || [Kind::Life, Kind::LostState, Kind::Churn].contains(&kind)
         } else {
             seed % 3 == 1
         };

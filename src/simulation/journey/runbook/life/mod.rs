@@ -90,7 +90,8 @@ struct Life<'w> {
     attempts: Attempts,
 }
 
-pub(in crate::journey) async fn live(world: &World) {
+/// Starts both mirrors, and waits until they mirror the first topic.
+async fn begin(world: &World) -> Life<'_> {
     let has_network = chance(30);
     if has_network {
         network::start();
@@ -130,7 +131,11 @@ pub(in crate::journey) async fn live(world: &World) {
         mirror.borrow_mut().is_installed = true;
     }
     life.settle().await;
+    life
+}
 
+pub(in crate::journey) async fn live(world: &World) {
+    let mut life = begin(world).await;
     world
         .events
         .set(one_of(&[Events::None, Events::None, Events::Kills]));
@@ -147,6 +152,34 @@ pub(in crate::journey) async fn live(world: &World) {
 
     life.switch(None, 1 - life.main).await;
     life.settle().await;
+}
+
+/// A cluster loses its state topic and later fails. Its retention deletes records while the other
+/// cluster is active, and then it becomes active again. The other cluster must keep those records.
+pub(in crate::journey) async fn expire_without_state(world: &World) {
+    let mut life = begin(world).await;
+    for side in [1, 0] {
+        life.switch(None, side).await;
+        life.settle().await;
+    }
+
+    life.kill(0).await;
+    life.fail_over(1).await;
+    life.lose_state_topic(1);
+    life.revive(0).await;
+    pause().await;
+
+    life.kill(1).await;
+    life.fail_over(0).await;
+    life.apply_retention_up_to("t0", 1, |_, end| end);
+    life.revive(1).await;
+    pause().await;
+
+    life.kill(0).await;
+    life.fail_over(1).await;
+    life.revive(0).await;
+    life.settle().await;
+    life.check();
 }
 
 async fn pause() {
