@@ -172,7 +172,7 @@ impl View {
         };
 
         if let Some(own) = verdicts.first_mut() {
-            if let Some(age) = mirror.context.jobs.commit_age() {
+            if let Some(age) = mirror.context.commit_age() {
                 own.commit_age_seconds = Some(age.as_secs_f64());
             }
             self.advise_other_process(own);

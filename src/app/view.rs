@@ -214,7 +214,7 @@ impl View {
             stop_estimate.set(mirror.forecaster.failover_time().silent.as_secs_f64());
 
             let commit_ages = &metrics.group_commit_age_seconds;
-            match mirror.context.jobs.commit_age() {
+            match mirror.context.commit_age() {
                 Some(age) => commit_ages
                     .with_label_values(&labels)
                     .set(age.as_secs_f64()),

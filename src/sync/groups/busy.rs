@@ -161,7 +161,7 @@ mod tests {
             max_wait: 60 * SECOND,
         });
         let age = |busy: &BusyGroups, waiting: &[Option<Instant>]| {
-            Some(busy.age(waiting.iter().copied())?.now().as_secs())
+            Some(busy.age(waiting.iter().copied())?.now(true).as_secs())
         };
         let round = |busy: &mut BusyGroups, scope| {
             busy.begin_round();

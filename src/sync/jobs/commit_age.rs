@@ -19,14 +19,34 @@ pub(crate) struct CommitAge {
 }
 
 impl CommitAge {
-    pub(crate) fn now(&self) -> Duration {
+    pub(crate) fn now(&self, is_source_reachable: bool) -> Duration {
         let behind_for = self.behind_since.map(|since| since.elapsed());
 
-        // Once a round is overdue, there is no evidence that the idle groups are still idle.
+        // Once a round is overdue or cannot succeed, there is no evidence that the idle groups are
+        // still idle.
         let unasked_for = self.all_asked_at.elapsed();
-        let is_round_missing = unasked_for > self.interval.saturating_mul(2);
+        let is_round_missing =
+            !is_source_reachable || unasked_for > self.interval.saturating_mul(2);
 
         let unknown_for = is_round_missing.then_some(unasked_for);
         behind_for.max(unknown_for).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_groups_are_not_in_sync_with_an_unreachable_source() {
+        let age = CommitAge {
+            behind_since: None,
+            all_asked_at: Instant::now(),
+            interval: Duration::from_secs(30),
+        };
+        tokio::time::advance(Duration::from_secs(12)).await;
+
+        assert_eq!(age.now(true), Duration::ZERO);
+        assert_eq!(age.now(false), Duration::from_secs(12));
     }
 }

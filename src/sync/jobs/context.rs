@@ -64,6 +64,12 @@ impl fmt::Debug for MirrorContext {
 }
 
 impl MirrorContext {
+    /// The age of the consumer offsets on the destination; `None` unless this process syncs them
+    /// and knows it.
+    pub fn commit_age(&self) -> Option<Duration> {
+        self.jobs.commit_age(self.source_contact.view().reachable)
+    }
+
     /// The topics whose stop is not complete.
     pub fn stop_stages(&self) -> BTreeMap<Arc<str>, StopStage> {
         let leaders = self.destination.leaders();

@@ -240,14 +240,12 @@ impl Jobs {
             .unwrap_or_else(PoisonError::into_inner) = age;
     }
 
-    /// The age of the consumer offsets on the destination; `None` unless this process syncs them
-    /// and knows it.
-    pub fn commit_age(&self) -> Option<Duration> {
+    pub(crate) fn commit_age(&self, is_source_reachable: bool) -> Option<Duration> {
         let age = self
             .commit_age
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        age.as_ref().map(CommitAge::now)
+        age.map(|age| age.now(is_source_reachable))
     }
 
     /// Forgets the job, because another process runs it now and reports its outcome.
