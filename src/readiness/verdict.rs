@@ -183,7 +183,7 @@ pub struct ClusterState {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rescue_topics: Vec<String>,
     /// The rescue topics that the state topic names but that the cluster no longer has. Only
-    /// [`Depth::Contact`](crate::Depth::Contact) asks for them.
+    /// [`Depth::Contact`] asks for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deleted_rescue_topics: Vec<String>,
 }
