@@ -5,9 +5,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
-use kafka_protocol::messages::{self, DescribeClusterRequest, DescribeTopicPartitionsRequest};
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use kafka_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
+use kafka_protocol::messages::{
+    self, AlterPartitionReassignmentsRequest, DescribeClusterRequest,
+    DescribeTopicPartitionsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
+    UnregisterBrokerRequest,
+};
+use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::address::Address;
 use truemirror_domain::takeover::{RealBroker, TakeoverStep, without_isr};
 use truemirror_domain::types::{BrokerId, TopicPartition, by_topic};
@@ -15,11 +25,6 @@ use truemirror_kafka::admin::Refusal;
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::api::admin::text;
-use truemirror_wire::api::broker_lifecycle::UnregisterBrokerRequest;
-use truemirror_wire::api::replicas::{
-    AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsTopics, ReassignablePartition, ReassignableTopic, TopicPartitions,
-};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::schema::Request;
 
@@ -50,6 +55,13 @@ fn is_at(broker: &DescribeClusterBroker, address: &Address) -> bool {
     broker.host.as_str() == &*address.host && broker.port == i32::from(address.port)
 }
 
+fn refusal(code: i16, message: Option<StrBytes>) -> Refusal {
+    Refusal {
+        code: ErrorCode(code),
+        message: message.as_deref().map(Arc::from),
+    }
+}
+
 /// The administrative calls of one cluster.
 #[derive(Debug)]
 pub struct Replicas<'a> {
@@ -64,12 +76,12 @@ impl Replicas<'_> {
     /// Turns the error code of a whole response into an error.
     fn check_response<R: Request>(
         &self,
-        code: ErrorCode,
-        message: Option<Arc<str>>,
+        code: i16,
+        message: Option<StrBytes>,
     ) -> Result<(), TakeoverError> {
-        let refusal = Refusal { code, message };
+        let refusal = refusal(code, message);
         let message = format!("the destination rejected {}: {refusal}", R::NAME);
-        match code {
+        match refusal.code {
             ErrorCode::NONE => Ok(()),
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
                 let tools = self.cluster.tools();
@@ -113,21 +125,20 @@ impl Replicas<'_> {
         targets: Vec<(TopicPartition, Option<Vec<BrokerId>>)>,
     ) -> Result<Vec<(TopicPartition, Refusal)>, TakeoverError> {
         let partitions = targets.iter().map(|(name, replicas)| {
-            let partition = ReassignablePartition {
-                partition_index: name.partition,
-                replicas: replicas.clone(),
-            };
+            let ids = |brokers: &Vec<BrokerId>| brokers.iter().map(|id| id.0.into()).collect();
+            let partition = ReassignablePartition::default()
+                .with_partition_index(name.partition)
+                .with_replicas(replicas.as_ref().map(ids));
             (name, partition)
         });
-        let topics = by_topic(partitions, |name, partitions| ReassignableTopic {
-            name,
-            partitions,
+        let topics = by_topic(partitions, |name, partitions| {
+            ReassignableTopic::default()
+                .with_name(text(&name))
+                .with_partitions(partitions)
         });
-        let request = AlterPartitionReassignmentsRequest {
-            timeout_ms: self.timeout_ms(),
-            topics,
-            ..AlterPartitionReassignmentsRequest::default()
-        };
+        let request = AlterPartitionReassignmentsRequest::default()
+            .with_timeout_ms(self.timeout_ms())
+            .with_topics(topics);
 
         let response = self.call(&request).await?;
         self.check_response::<AlterPartitionReassignmentsRequest>(
@@ -138,12 +149,9 @@ impl Replicas<'_> {
         let mut refusals = Vec::new();
         for topic in response.responses {
             for partition in topic.partitions {
-                if let Err(code) = partition.error_code.ok() {
-                    let refusal = Refusal {
-                        code,
-                        message: partition.error_message,
-                    };
-                    let name = TopicPartition::of(&topic.name, partition.partition_index);
+                let refusal = refusal(partition.error_code, partition.error_message);
+                if !refusal.code.is_none() {
+                    let name = TopicPartition::new(&topic.name, partition.partition_index);
                     refusals.push((name, refusal));
                 }
             }
@@ -159,18 +167,19 @@ impl Replicas<'_> {
         targets: &[TopicPartition],
     ) -> Result<(), TakeoverError> {
         let partitions = targets.iter().map(|name| (name, name.partition));
-        let topics = by_topic(partitions, |topic, partitions| TopicPartitions {
-            topic,
-            partitions,
+        let topics = by_topic(partitions, |topic, partitions| {
+            TopicPartitions::default()
+                .with_topic(text(&topic))
+                .with_partitions(partitions)
         });
-        let request = ElectLeadersRequest {
-            election_type: match election {
-                Election::Preferred => 0,
-                Election::Unclean => 1,
-            },
-            topic_partitions: Some(topics),
-            timeout_ms: self.timeout_ms(),
+        let election_type = match election {
+            Election::Preferred => 0,
+            Election::Unclean => 1,
         };
+        let request = ElectLeadersRequest::default()
+            .with_election_type(election_type)
+            .with_topic_partitions(Some(topics))
+            .with_timeout_ms(self.timeout_ms());
 
         let response = self.call(&request).await?;
         self.check_response::<ElectLeadersRequest>(response.error_code, None)
@@ -226,15 +235,13 @@ impl Replicas<'_> {
     ) -> Result<Vec<TopicPartition>, TakeoverError> {
         let partitions = targets.iter().map(|name| (name, name.partition));
         let topics = by_topic(partitions, |name, partition_indexes| {
-            ListPartitionReassignmentsTopics {
-                name,
-                partition_indexes,
-            }
+            ListPartitionReassignmentsTopics::default()
+                .with_name(text(&name))
+                .with_partition_indexes(partition_indexes)
         });
-        let request = ListPartitionReassignmentsRequest {
-            timeout_ms: self.timeout_ms(),
-            topics: Some(topics),
-        };
+        let request = ListPartitionReassignmentsRequest::default()
+            .with_timeout_ms(self.timeout_ms())
+            .with_topics(Some(topics));
 
         let response = self.call(&request).await?;
         self.check_response::<ListPartitionReassignmentsRequest>(
@@ -245,7 +252,7 @@ impl Replicas<'_> {
         let mut reassigning = Vec::new();
         for topic in response.topics {
             for partition in topic.partitions {
-                reassigning.push(TopicPartition::of(&topic.name, partition.partition_index));
+                reassigning.push(TopicPartition::new(&topic.name, partition.partition_index));
             }
         }
         Ok(reassigning)
@@ -256,7 +263,7 @@ impl Replicas<'_> {
     async fn brokers(&self) -> Result<Vec<DescribeClusterBroker>, TakeoverError> {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(true);
         let response = self.call(&request).await?;
-        self.check_response::<DescribeClusterRequest>(ErrorCode(response.error_code), None)?;
+        self.check_response::<DescribeClusterRequest>(response.error_code, None)?;
         Ok(response.brokers)
     }
 
@@ -294,10 +301,11 @@ impl Replicas<'_> {
 
     /// Removes a broker from the cluster, if it is still there.
     pub(super) async fn unregister(&self, broker_id: BrokerId) -> Result<(), TakeoverError> {
-        let response = self.call(&UnregisterBrokerRequest { broker_id }).await?;
-        match response.error_code {
+        let request = UnregisterBrokerRequest::default().with_broker_id(broker_id.0.into());
+        let response = self.call(&request).await?;
+        match ErrorCode(response.error_code) {
             ErrorCode::BROKER_ID_NOT_REGISTERED => Ok(()),
-            code => self.check_response::<UnregisterBrokerRequest>(code, response.error_message),
+            code => self.check_response::<UnregisterBrokerRequest>(code.0, response.error_message),
         }
     }
 }

@@ -13,16 +13,13 @@ use truemirror_domain::types::TopicPartition;
 
 use crate::api::admin::text;
 use crate::api::fetch::{FetchRequest, FetchResponse};
-use crate::api::leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use crate::api::list_offsets::{EARLIEST, ListOffsetsRequest, ListOffsetsResponse};
-use crate::api::log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use crate::api::producers::{DescribeProducersRequest, DescribeProducersResponse};
 use crate::api::share_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
 };
 use crate::api::{
-    api_versions, broker_lifecycle, delete_records, groups, list_offsets, produce, producers,
-    replicas, sasl, txn_markers,
+    api_versions, broker_lifecycle, groups, list_offsets, produce, producers, sasl, txn_markers,
 };
 use crate::mirror_rpc;
 use crate::schema::{Request, Translation};
@@ -52,10 +49,10 @@ untranslated! {
     admin::EndTxnRequest,
     admin::ListGroupsRequest,
     admin::ListTransactionsRequest,
+    admin::UnregisterBrokerRequest,
     api_versions::ApiVersionsRequest,
     broker_lifecycle::BrokerHeartbeatRequest,
     broker_lifecycle::BrokerRegistrationRequest,
-    broker_lifecycle::UnregisterBrokerRequest,
     groups::FindCoordinatorRequest,
     groups::HeartbeatRequest,
     groups::LeaveGroupRequest,
@@ -76,24 +73,24 @@ untranslated! {
 // prefix.
 untranslated! {
     admin::AddPartitionsToTxnRequest,
+    admin::AlterPartitionReassignmentsRequest,
     admin::AlterShareGroupOffsetsRequest,
     admin::ConsumerGroupDescribeRequest,
     admin::CreatePartitionsRequest,
     admin::CreateTopicsRequest,
+    admin::DeleteRecordsRequest,
     admin::DeleteTopicsRequest,
     admin::DescribeTopicPartitionsRequest,
+    admin::ElectLeadersRequest,
     admin::IncrementalAlterConfigsRequest,
+    admin::ListPartitionReassignmentsRequest,
     admin::OffsetCommitRequest,
     admin::OffsetDeleteRequest,
-    delete_records::DeleteRecordsRequest,
     groups::JoinGroupRequest,
     groups::SyncGroupRequest,
     list_offsets::ListReplicaOffsetsRequest,
     list_offsets::ListTieredOffsetsRequest,
     produce::ProduceRequest,
-    replicas::AlterPartitionReassignmentsRequest,
-    replicas::ElectLeadersRequest,
-    replicas::ListPartitionReassignmentsRequest,
     txn_markers::WriteTxnMarkersRequest,
 }
 
@@ -173,18 +170,18 @@ impl Translation<FetchResponse> for FetchRequest {
     }
 }
 
-impl Translation<DescribeLogDirsResponse> for DescribeLogDirsRequest {
+impl Translation<admin::DescribeLogDirsResponse> for admin::DescribeLogDirsRequest {
     fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
-        for described in &mut request.topics {
-            described.topic.rename_to_original(prefix);
+        for described in request.topics.iter_mut().flatten() {
+            described.topic.0.rename_to_original(prefix);
         }
         Some(request)
     }
 
-    fn add_prefix(response: &mut DescribeLogDirsResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut admin::DescribeLogDirsResponse, prefix: &TopicPrefix) {
         for described in response.results.iter_mut().flat_map(|dir| &mut dir.topics) {
-            described.name.rename_to_copy(prefix);
+            described.name.0.rename_to_copy(prefix);
         }
     }
 }
@@ -246,18 +243,18 @@ impl Translation<list_offsets::ListMaxTimestampResponse> for list_offsets::ListM
     }
 }
 
-impl Translation<OffsetForLeaderEpochResponse> for OffsetForLeaderEpochRequest {
+impl Translation<admin::OffsetForLeaderEpochResponse> for admin::OffsetForLeaderEpochRequest {
     fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
         for requested in &mut request.topics {
-            requested.topic.rename_to_original(prefix);
+            requested.topic.0.rename_to_original(prefix);
         }
         Some(request)
     }
 
-    fn add_prefix(response: &mut OffsetForLeaderEpochResponse, prefix: &TopicPrefix) {
+    fn add_prefix(response: &mut admin::OffsetForLeaderEpochResponse, prefix: &TopicPrefix) {
         for result in &mut response.topics {
-            result.topic.rename_to_copy(prefix);
+            result.topic.0.rename_to_copy(prefix);
         }
     }
 }
@@ -437,7 +434,7 @@ mod tests {
     use kafka_protocol::messages::*;
 
     use super::{PatternType, Request, TOPIC, TopicPrefix, Translation, text};
-    use crate::api::{fetch, leader_epoch, list_offsets, producers, share_offsets};
+    use crate::api::{fetch, list_offsets, producers, share_offsets};
 
     const ORIGINAL: &str = "orders";
     const COPY: &str = "east.orders";
@@ -496,11 +493,8 @@ mod tests {
             with!(list_offsets::ListMaxTimestampRequest, topics = vec![topic])
         });
         request_gets_original(|name| {
-            let topic = with!(leader_epoch::OffsetForLeaderTopic, topic = name.into());
-            with!(
-                leader_epoch::OffsetForLeaderEpochRequest,
-                topics = vec![topic]
-            )
+            let topic = offset_for_leader_epoch_request::OffsetForLeaderTopic::default();
+            OffsetForLeaderEpochRequest::default().with_topics(vec![topic.with_topic(text(name))])
         });
         request_gets_original(|name| {
             let topic = with!(producers::TopicRequest, name = name.into());
@@ -563,15 +557,9 @@ mod tests {
             let topic = with!(list_offsets::ListOffsetsTopicResponse, name = name.into());
             with!(list_offsets::ListMaxTimestampResponse, topics = vec![topic])
         });
-        response_gets_copy::<leader_epoch::OffsetForLeaderEpochRequest>(|name| {
-            let topic = with!(
-                leader_epoch::OffsetForLeaderTopicResult,
-                topic = name.into()
-            );
-            with!(
-                leader_epoch::OffsetForLeaderEpochResponse,
-                topics = vec![topic]
-            )
+        response_gets_copy::<OffsetForLeaderEpochRequest>(|name| {
+            let topic = offset_for_leader_epoch_response::OffsetForLeaderTopicResult::default();
+            OffsetForLeaderEpochResponse::default().with_topics(vec![topic.with_topic(text(name))])
         });
         response_gets_copy::<producers::DescribeProducersRequest>(|name| {
             let topic = with!(producers::TopicResponse, name = name.into());

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use kafka_protocol::messages::DescribeLogDirsRequest;
+use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use tokio::time::timeout;
 use truemirror_domain::types::{BrokerId, TopicPartition};
-use truemirror_wire::api::log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use truemirror_wire::api::admin::text;
 
 use crate::cluster::{Cluster, Lane, TopicMetadata};
 
@@ -49,12 +51,12 @@ async fn sizes_at(
     leader: BrokerId,
     led_topics: BTreeMap<Arc<str>, Vec<i32>>,
 ) -> Option<Vec<(TopicPartition, i64)>> {
-    let topics = led_topics
-        .into_iter()
-        .map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
-    let request = DescribeLogDirsRequest {
-        topics: topics.collect(),
-    };
+    let topics = led_topics.into_iter().map(|(topic, partitions)| {
+        DescribableLogDirTopic::default()
+            .with_topic(text(&topic))
+            .with_partitions(partitions)
+    });
+    let request = DescribeLogDirsRequest::default().with_topics(Some(topics.collect()));
 
     let connection = cluster.broker(leader, Lane::Control).await.ok()?;
     let response = connection
@@ -64,8 +66,9 @@ async fn sizes_at(
 
     let mut sizes = Vec::new();
     for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
+        let name = Arc::from(topic.name.as_str());
         for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
-            let partition = TopicPartition::new(&topic.name, log.partition_index);
+            let partition = TopicPartition::of(&name, log.partition_index);
             sizes.push((partition, log.partition_size));
         }
     }

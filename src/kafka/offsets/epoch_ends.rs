@@ -5,14 +5,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use kafka_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use tokio::time::timeout;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
-use truemirror_wire::api::leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
-    OffsetForLeaderTopic,
-};
+use truemirror_wire::api::admin::text;
+use truemirror_wire::error_code::ErrorCode;
 
 use crate::cluster::{Cluster, Lane};
+
+/// The replica id of a consumer. The default of the message is that of a debugging tool, -2.
+const CONSUMER: i32 = -1;
 
 /// The request for one partition.
 #[derive(Debug)]
@@ -53,9 +58,9 @@ pub async fn epoch_ends(
     let mut ends = BTreeMap::new();
     for topic in responses.flat_map(|response| response.topics) {
         for end in topic.partitions {
-            if end.error_code.is_none() && end.end_offset >= 0 {
-                let partition = TopicPartition::of(&topic.topic, end.partition);
-                ends.insert(partition, (end.leader_epoch, end.end_offset));
+            if ErrorCode(end.error_code).is_none() && end.end_offset >= 0 {
+                let partition = TopicPartition::new(&topic.topic, end.partition);
+                ends.insert(partition, (LeaderEpoch(end.leader_epoch), end.end_offset));
             }
         }
     }
@@ -64,20 +69,20 @@ pub async fn epoch_ends(
 
 fn build_request(queries: &[&EpochQuery]) -> OffsetForLeaderEpochRequest {
     let partitions = queries.iter().map(|query| {
-        let partition = OffsetForLeaderPartition {
-            partition: query.partition.partition,
-            current_leader_epoch: query.current_leader_epoch,
-            leader_epoch: query.epoch,
-        };
+        let partition = OffsetForLeaderPartition::default()
+            .with_partition(query.partition.partition)
+            .with_current_leader_epoch(query.current_leader_epoch.0)
+            .with_leader_epoch(query.epoch.0);
         (&query.partition, partition)
     });
-    OffsetForLeaderEpochRequest {
-        topics: by_topic(partitions, |topic, partitions| OffsetForLeaderTopic {
-            topic,
-            partitions,
-        }),
-        ..OffsetForLeaderEpochRequest::default()
-    }
+    let topics = by_topic(partitions, |topic, partitions| {
+        OffsetForLeaderTopic::default()
+            .with_topic(text(&topic))
+            .with_partitions(partitions)
+    });
+    OffsetForLeaderEpochRequest::default()
+        .with_replica_id(CONSUMER.into())
+        .with_topics(topics)
 }
 
 async fn ask_leader(

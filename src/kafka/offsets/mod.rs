@@ -12,11 +12,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::DeleteRecordsRequest;
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use truemirror_domain::gate::Clearance;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
-use truemirror_wire::api::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
+use truemirror_wire::api::admin::text;
 use truemirror_wire::api::list_offsets::{
     EARLIEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
@@ -212,26 +214,26 @@ pub async fn delete_records_unchecked(
     timeout: Duration,
 ) -> Result<PerPartition<i64>, RequestError> {
     let partitions = requested.iter().map(|(name, offset)| {
-        let partition = DeleteRecordsPartition {
-            partition_index: name.partition,
-            offset: *offset,
-        };
+        let partition = DeleteRecordsPartition::default()
+            .with_partition_index(name.partition)
+            .with_offset(*offset);
         (name, partition)
     });
-    let request = DeleteRecordsRequest {
-        topics: by_topic(partitions, |name, partitions| DeleteRecordsTopic {
-            name,
-            partitions,
-        }),
-        timeout_ms: broker_timeout_ms(timeout),
-    };
+    let topics = by_topic(partitions, |name, partitions| {
+        DeleteRecordsTopic::default()
+            .with_name(text(&name))
+            .with_partitions(partitions)
+    });
+    let request = DeleteRecordsRequest::default()
+        .with_topics(topics)
+        .with_timeout_ms(broker_timeout_ms(timeout));
 
     let response = connection.call(&request, timeout).await?;
     let mut results = HashMap::new();
     for topic in response.topics {
         for partition in topic.partitions {
-            let name = TopicPartition::of(&topic.name, partition.partition_index);
-            let result = partition_result(partition.error_code, None);
+            let name = TopicPartition::new(&topic.name, partition.partition_index);
+            let result = partition_result(ErrorCode(partition.error_code), None);
             results.insert(name, result.map(|()| partition.low_watermark));
         }
     }

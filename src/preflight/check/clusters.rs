@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DescribeConfigsRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DescribeConfigsRequest,
     IncrementalAlterConfigsRequest, ListGroupsRequest, MetadataRequest, OffsetCommitRequest,
     OffsetFetchRequest,
 };
@@ -22,7 +22,6 @@ use truemirror_kafka::network::connect::{Address, ConnectError};
 use truemirror_kafka::network::connection::{Connection, ConnectionOptions, UnsupportedVersion};
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::errors::is_access_failure;
-use truemirror_wire::api::delete_records::DeleteRecordsRequest;
 use truemirror_wire::api::fetch::FetchRequest;
 use truemirror_wire::api::groups::{
     FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, SyncGroupRequest,

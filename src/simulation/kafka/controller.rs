@@ -4,11 +4,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::alter_partition_reassignments_response::{
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use kafka_protocol::messages::list_partition_reassignments_response::{
+    OngoingPartitionReassignment, OngoingTopicReassignment,
+};
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ElectLeadersRequest,
+    ElectLeadersResponse, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse,
+};
 use tokio::time::{Instant, sleep};
 use truemirror_domain::types::Uuid;
 use truemirror_wire::api::broker_lifecycle::*;
 use truemirror_wire::api::fetch::FetchRequest;
-use truemirror_wire::api::replicas::*;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::partition::{Electorate, Partition};
@@ -169,22 +179,17 @@ impl State {
                 });
 
                 self.settle_partitions();
-                ReassignablePartitionResponse {
-                    partition_index: requested.partition_index,
-                    error_code: assigned.err().unwrap_or_default(),
-                    error_message: None,
-                }
+                ReassignablePartitionResponse::default()
+                    .with_partition_index(requested.partition_index)
+                    .with_error_code(assigned.err().unwrap_or_default().0)
+                    .with_error_message(None)
             });
-            ReassignableTopicResponse {
-                partitions: partitions.collect(),
-                name: topic.name,
-            }
+            ReassignableTopicResponse::default()
+                .with_partitions(partitions.collect())
+                .with_name(topic.name)
         });
 
-        AlterPartitionReassignmentsResponse {
-            responses: responses.collect(),
-            ..AlterPartitionReassignmentsResponse::default()
-        }
+        AlterPartitionReassignmentsResponse::default().with_responses(responses.collect())
     }
 
     pub(super) fn list_reassignments(
@@ -197,19 +202,14 @@ impl State {
                 self.partition(&topic.name, *index)
                     .is_ok_and(|partition| partition.reassignment.is_some())
             });
-            let pending = pending.map(|partition_index| OngoingPartitionReassignment {
-                partition_index,
-                ..OngoingPartitionReassignment::default()
+            let pending = pending.map(|partition_index| {
+                OngoingPartitionReassignment::default().with_partition_index(partition_index)
             });
-            OngoingTopicReassignment {
-                partitions: pending.collect(),
-                name: topic.name,
-            }
+            OngoingTopicReassignment::default()
+                .with_partitions(pending.collect())
+                .with_name(topic.name)
         });
-        ListPartitionReassignmentsResponse {
-            topics: topics.collect(),
-            ..ListPartitionReassignmentsResponse::default()
-        }
+        ListPartitionReassignmentsResponse::default().with_topics(topics.collect())
     }
 
     pub(super) fn elect_leaders(&mut self, request: ElectLeadersRequest) -> ElectLeadersResponse {

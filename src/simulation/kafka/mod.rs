@@ -35,8 +35,7 @@ use truemirror_wire::api::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey,
 };
 use truemirror_wire::api::{
-    broker_lifecycle, delete_records, fetch, groups as membership, leader_epoch, list_offsets,
-    log_dirs, produce, producers, replicas, txn_markers,
+    broker_lifecycle, fetch, groups as membership, list_offsets, produce, producers, txn_markers,
 };
 use truemirror_wire::bounded::Reader;
 use truemirror_wire::frame::{RequestHeader, encode_response};
@@ -378,7 +377,7 @@ requests! {
         admin::DescribeAclsRequest => describe_acls,
         admin::DescribeClientQuotasRequest => describe_quotas,
         admin::DescribeUserScramCredentialsRequest => describe_scram_users,
-        log_dirs::DescribeLogDirsRequest => describe_log_dirs,
+        admin::DescribeLogDirsRequest => describe_log_dirs,
         admin::DescribeGroupsRequest => describe_groups,
         admin::OffsetFetchRequest => offset_fetch,
         admin::ListTransactionsRequest => list_transactions,
@@ -386,12 +385,12 @@ requests! {
         producers::InitProducerIdRequest => init_producer_id,
         membership::FindCoordinatorRequest => find_coordinator,
         membership::HeartbeatRequest => heartbeat,
-        replicas::ListPartitionReassignmentsRequest => list_reassignments,
+        admin::ListPartitionReassignmentsRequest => list_reassignments,
     }
     reads_at {
         admin::ListGroupsRequest => list_groups,
         list_offsets::ListOffsetsRequest => list_offsets,
-        leader_epoch::OffsetForLeaderEpochRequest => offset_for_leader_epoch,
+        admin::OffsetForLeaderEpochRequest => offset_for_leader_epoch,
         producers::DescribeProducersRequest => describe_producers,
     }
     changes {
@@ -407,14 +406,14 @@ requests! {
         membership::LeaveGroupRequest => leave_group,
         broker_lifecycle::BrokerRegistrationRequest => register_broker,
         broker_lifecycle::BrokerHeartbeatRequest => broker_heartbeat,
-        broker_lifecycle::UnregisterBrokerRequest => unregister_broker,
-        replicas::AlterPartitionReassignmentsRequest => reassign,
-        replicas::ElectLeadersRequest => elect_leaders,
+        admin::UnregisterBrokerRequest => unregister_broker,
+        admin::AlterPartitionReassignmentsRequest => reassign,
+        admin::ElectLeadersRequest => elect_leaders,
     }
     waits {
         produce::ProduceRequest => produce,
         txn_markers::WriteTxnMarkersRequest => write_markers,
-        delete_records::DeleteRecordsRequest => delete_records,
+        admin::DeleteRecordsRequest => delete_records,
         fetch::FetchRequest => fetch,
         membership::JoinGroupRequest => join_group,
         membership::SyncGroupRequest => sync_group,

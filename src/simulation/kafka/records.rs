@@ -5,16 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka_protocol::messages::delete_records_request::DeleteRecordsPartition;
+use kafka_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
+use kafka_protocol::messages::offset_for_leader_epoch_response::{
+    self, OffsetForLeaderTopicResult,
+};
+use kafka_protocol::messages::{
+    DeleteRecordsRequest, DeleteRecordsResponse, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+};
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_domain::types::{
     BrokerId, Codec, LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition,
 };
 use truemirror_host::random::random;
-use truemirror_wire::api::delete_records::*;
 use truemirror_wire::api::fetch::*;
-use truemirror_wire::api::leader_epoch::{
-    self, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
-};
 use truemirror_wire::api::list_offsets::*;
 use truemirror_wire::api::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
@@ -412,21 +419,16 @@ impl State {
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|requested| {
                 let start = self.raise_start(broker, &topic.name, requested);
-                DeleteRecordsPartitionResult {
-                    partition_index: requested.partition_index,
-                    low_watermark: start.unwrap_or(-1),
-                    error_code: start.err().unwrap_or_default(),
-                }
+                DeleteRecordsPartitionResult::default()
+                    .with_partition_index(requested.partition_index)
+                    .with_low_watermark(start.unwrap_or(-1))
+                    .with_error_code(start.err().unwrap_or_default().0)
             });
-            DeleteRecordsTopicResult {
-                partitions: partitions.collect(),
-                name: topic.name,
-            }
+            DeleteRecordsTopicResult::default()
+                .with_partitions(partitions.collect())
+                .with_name(topic.name)
         });
-        DeleteRecordsResponse {
-            topics: topics.collect(),
-            ..DeleteRecordsResponse::default()
-        }
+        DeleteRecordsResponse::default().with_topics(topics.collect())
     }
 
     fn raise_start(
@@ -527,29 +529,24 @@ impl State {
                     broker,
                     &topic.topic,
                     requested.partition,
-                    requested.current_leader_epoch,
+                    LeaderEpoch(requested.current_leader_epoch),
                 );
-                let epoch_end = log.map(|log| log.end_of(requested.leader_epoch));
+                let epoch_end = log.map(|log| log.end_of(LeaderEpoch(requested.leader_epoch)));
                 let (leader_epoch, end_offset) =
                     epoch_end.ok().flatten().unwrap_or((LeaderEpoch::NONE, -1));
 
-                leader_epoch::EpochEndOffset {
-                    error_code: epoch_end.err().unwrap_or_default(),
-                    partition: requested.partition,
-                    leader_epoch,
-                    end_offset,
-                }
+                offset_for_leader_epoch_response::EpochEndOffset::default()
+                    .with_error_code(epoch_end.err().unwrap_or_default().0)
+                    .with_partition(requested.partition)
+                    .with_leader_epoch(leader_epoch.0)
+                    .with_end_offset(end_offset)
             });
-            OffsetForLeaderTopicResult {
-                partitions: partitions.collect(),
-                topic: topic.topic,
-            }
+            OffsetForLeaderTopicResult::default()
+                .with_partitions(partitions.collect())
+                .with_topic(topic.topic)
         });
 
-        OffsetForLeaderEpochResponse {
-            topics: topics.collect(),
-            ..OffsetForLeaderEpochResponse::default()
-        }
+        OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
     }
 
     pub(super) fn describe_producers(

@@ -12,6 +12,9 @@ use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
+use kafka_protocol::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -22,10 +25,6 @@ use truemirror_domain::access::acls::ResourceType;
 use truemirror_domain::types::TopicId;
 use truemirror_host::random::random;
 use truemirror_wire::api::admin::text;
-use truemirror_wire::api::log_dirs::{
-    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeLogDirsResult, DescribeLogDirsTopic,
-};
 use truemirror_wire::error_code::ErrorCode;
 use uuid::Uuid;
 
@@ -347,31 +346,22 @@ impl State {
         request: DescribeLogDirsRequest,
     ) -> DescribeLogDirsResponse {
         let mut topics = Vec::new();
-        for requested in request.topics {
+        for requested in request.topics.unwrap() {
             let sizes = requested.partitions.iter().filter_map(|index| {
                 let log = &self.partition(&requested.topic, *index).ok()?.log;
                 let (bytes, _) = log.read(log.start()..log.end(), usize::MAX);
-                Some(DescribeLogDirsPartition {
-                    partition_index: *index,
-                    partition_size: bytes.len().try_into().unwrap(),
-                    ..DescribeLogDirsPartition::default()
-                })
+                Some(
+                    DescribeLogDirsPartition::default()
+                        .with_partition_index(*index)
+                        .with_partition_size(bytes.len().try_into().unwrap()),
+                )
             });
-            let partitions = sizes.collect();
-            topics.push(DescribeLogDirsTopic {
-                name: requested.topic,
-                partitions,
-            });
+            let topic = DescribeLogDirsTopic::default().with_partitions(sizes.collect());
+            topics.push(topic.with_name(requested.topic));
         }
 
-        let directory = DescribeLogDirsResult {
-            topics,
-            ..DescribeLogDirsResult::default()
-        };
-        DescribeLogDirsResponse {
-            results: vec![directory],
-            ..DescribeLogDirsResponse::default()
-        }
+        let directory = DescribeLogDirsResult::default().with_topics(topics);
+        DescribeLogDirsResponse::default().with_results(vec![directory])
     }
 
     pub(super) fn create_topics(&mut self, request: CreateTopicsRequest) -> CreateTopicsResponse {

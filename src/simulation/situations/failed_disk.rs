@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use kafka_protocol::messages::AlterPartitionReassignmentsRequest;
 use tokio::time::sleep;
 use truemirror_domain::types::{ProducerEpoch, ProducerId};
-use truemirror_wire::api::replicas::AlterPartitionReassignmentsRequest;
 use truemirror_wire::schema::Request;
 
 use super::play_with_brokers;

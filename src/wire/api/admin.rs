@@ -109,6 +109,20 @@ calls! {
     ListTransactionsRequest => ListTransactionsResponse;
     "AlterShareGroupOffsets" key 91, versions 0..=0, flexible from 0:
     AlterShareGroupOffsetsRequest => AlterShareGroupOffsetsResponse;
+    "DeleteRecords" key 21, versions 2..=2, flexible from 2:
+    DeleteRecordsRequest => DeleteRecordsResponse;
+    "OffsetForLeaderEpoch" key 23, versions 4..=4, flexible from 4:
+    OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse;
+    "DescribeLogDirs" key 35, versions 2..=2, flexible from 2:
+    DescribeLogDirsRequest => DescribeLogDirsResponse;
+    "AlterPartitionReassignments" key 45, versions 0..=1, flexible from 0:
+    AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse;
+    "ListPartitionReassignments" key 46, versions 0..=0, flexible from 0:
+    ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse;
+    "ElectLeaders" key 43, versions 2..=2, flexible from 2:
+    ElectLeadersRequest => ElectLeadersResponse;
+    "UnregisterBroker" key 64, versions 0..=0, flexible from 0:
+    UnregisterBrokerRequest => UnregisterBrokerResponse;
 }
 
 /// Converts a string for use in one of these requests.

@@ -1,9 +1,7 @@
-//! The messages with which a broker joins a KRaft cluster, stays in it and leaves (KIP-631,
-//! KIP-1066). truemirror sends them during a takeover. Only controllers serve BrokerRegistration
-//! and BrokerHeartbeat. The definitions follow Kafka 4.4's `BrokerRegistrationRequest.json`,
-//! `BrokerRegistrationResponse.json`, `BrokerHeartbeatRequest.json`,
-//! `BrokerHeartbeatResponse.json`, `UnregisterBrokerRequest.json` and
-//! `UnregisterBrokerResponse.json`.
+//! The messages with which a broker joins a KRaft cluster and stays in it (KIP-631, KIP-1066).
+//! truemirror sends them during a takeover, and only controllers serve them. The definitions follow
+//! Kafka 4.4's `BrokerRegistrationRequest.json`, `BrokerRegistrationResponse.json`,
+//! `BrokerHeartbeatRequest.json` and `BrokerHeartbeatResponse.json`.
 
 use std::sync::Arc;
 
@@ -121,32 +119,6 @@ wire_struct! {
         is_fenced: bool [0..] = true,
         /// True if the broker should proceed with its shutdown.
         should_shut_down: bool [0..],
-    }
-}
-
-wire_api! {
-    "UnregisterBroker" key 64, versions 0..=0, flexible from 0:
-    UnregisterBrokerRequest => UnregisterBrokerResponse throttled
-}
-
-wire_struct! {
-    /// The UnregisterBroker request.
-    pub struct UnregisterBrokerRequest {
-        /// The broker ID to unregister.
-        broker_id: BrokerId [0..] = BrokerId(-1),
-    }
-}
-
-wire_struct! {
-    /// The UnregisterBroker response.
-    pub struct UnregisterBrokerResponse {
-        /// Duration in milliseconds for which the request was throttled due to a quota violation,
-        /// or zero if the request did not violate any quota.
-        throttle_time_ms: i32 [0..],
-        /// The error code, or 0 if there was no error.
-        error_code: ErrorCode [0..],
-        /// The top-level error message, or `null` if there was no top-level error.
-        error_message: Option<Arc<str>> [0..],
     }
 }
 

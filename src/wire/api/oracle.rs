@@ -11,15 +11,11 @@ use regex::Regex;
 
 use super::api_versions::*;
 use super::broker_lifecycle::*;
-use super::delete_records::*;
 use super::fetch::*;
 use super::groups::*;
-use super::leader_epoch::*;
 use super::list_offsets::*;
-use super::log_dirs::*;
 use super::produce::*;
 use super::producers::*;
-use super::replicas::*;
 use super::sasl::{SaslHandshakeRequest, SaslHandshakeResponse};
 use super::share_offsets::*;
 use super::txn_markers::*;
@@ -35,15 +31,11 @@ macro_rules! for_every_message {
             ApiVersionsRequest ApiVersionsResponse FetchRequest FetchResponse
             ListOffsetsRequest ListOffsetsResponse ProduceRequest ProduceResponse DescribeProducersRequest
             DescribeProducersResponse InitProducerIdRequest InitProducerIdResponse WriteTxnMarkersRequest
-            WriteTxnMarkersResponse OffsetForLeaderEpochRequest OffsetForLeaderEpochResponse DeleteRecordsRequest
-            DescribeLogDirsRequest DescribeLogDirsResponse
-            DeleteRecordsResponse FindCoordinatorRequest FindCoordinatorResponse JoinGroupRequest JoinGroupResponse
+            WriteTxnMarkersResponse FindCoordinatorRequest FindCoordinatorResponse JoinGroupRequest JoinGroupResponse
             HeartbeatRequest HeartbeatResponse LeaveGroupRequest LeaveGroupResponse SyncGroupRequest SyncGroupResponse
             SaslHandshakeRequest SaslHandshakeResponse ConsumerProtocolSubscription ConsumerProtocolAssignment
             BrokerRegistrationRequest BrokerRegistrationResponse BrokerHeartbeatRequest BrokerHeartbeatResponse
-            UnregisterBrokerRequest UnregisterBrokerResponse AlterPartitionReassignmentsRequest
-            AlterPartitionReassignmentsResponse ListPartitionReassignmentsRequest ListPartitionReassignmentsResponse
-            ElectLeadersRequest ElectLeadersResponse DescribeShareGroupOffsetsRequest
+            DescribeShareGroupOffsetsRequest
             DescribeShareGroupOffsetsResponse)
     };
     (@ $check:ident $theirs:tt: $($message:ident)+) => {
