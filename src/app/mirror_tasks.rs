@@ -20,13 +20,14 @@ use truemirror_domain::status::MirrorStatus;
 use truemirror_domain::throughput::fetch_sessions::SessionRules;
 use truemirror_domain::topics::desired::TopicSet;
 use truemirror_domain::topics::drill::is_of_drill;
+use truemirror_failover::epochs::EpochRaiser;
 use truemirror_failover::forecast::Forecaster;
 use truemirror_failover::listing::Lister;
 use truemirror_failover::producer_ids;
 use truemirror_failover::removals::Previews;
 use truemirror_failover::switch::{Preparations, Switcher};
 use truemirror_failover::write_fence::WriteFence;
-use truemirror_failover::{epochs, results, source_watch};
+use truemirror_failover::{results, source_watch};
 use truemirror_host::wall_clock_ms;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::membership::GroupHandle;
@@ -306,6 +307,7 @@ impl MirrorBuilder<'_> {
             groups: mirror.groups.sync.then_some(switch_rounds),
             group_filter: mirror.groups.filter.clone(),
             fence: write_fence.clone(),
+            epochs: EpochRaiser::new(context.clone()),
             inspector: Arc::clone(&inspector),
             preparations: Preparations::default(),
         };
@@ -375,9 +377,14 @@ impl MirrorBuilder<'_> {
             jobs.push(selection_note::run(context.clone(), filter));
             if mirror.policy.shared_address {
                 let followers = view.followers.clone();
-                jobs.push(followers.watch(context.clone(), Arc::clone(&pairing)));
-                jobs.push(producer_ids::run(context.clone(), pairing));
+                jobs.push(followers.watch(context.clone(), pairing));
             }
+        }
+
+        // With a prefix, a producer needs other topic names, and so cannot follow a move. A drill has
+        // no producer that does.
+        if mirror.topics.filter.prefix.is_empty() && !is_of_drill(&mirror.name) {
+            jobs.push(producer_ids::run(context.clone()));
         }
 
         let owners = view.owners.clone();
@@ -393,7 +400,7 @@ impl MirrorBuilder<'_> {
             view.switcher.clone().run(),
             view.switcher.clone().prepare_on_request(),
             view.switcher.clone().watch_final_configs(),
-            epochs::run(context.clone()),
+            view.switcher.epochs.clone().run(),
             finishing::run(context.clone()),
             // The job runs even if no setting asks for a fence, to remove the ACLs that an earlier
             // configuration has created.

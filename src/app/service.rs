@@ -46,6 +46,7 @@ impl Process for View {
             configs: view.configs,
             previews: view.previews,
             switcher: view.switcher,
+            keeps_names: view.configured.filter.prefix.is_empty(),
             inspector: view.inspector,
         })
     }

@@ -96,11 +96,9 @@ async fn run(command: Command, reporter: &mut Reporter) -> Result<u8, OperateErr
 async fn fail_over(args: FailoverArgs, reporter: &mut Reporter) -> Result<u8, OperateError> {
     let to = args.direction.to.as_deref();
     let mut flags = args.flags;
-    flags.wait |= flags.json;
+
     if to.is_some() {
         flags.change.topics.select_all_unless_named();
-        // With --to, exit code 0 means that clients can start.
-        flags.wait |= !flags.change.dry_run;
     }
 
     let cancellation = Cancellation {

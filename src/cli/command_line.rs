@@ -23,7 +23,7 @@ use crate::replay::ReplayArgs;
 use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
 
-/// The time limit of `failover --wait` without `--timeout`. If the source has responded, a failover
+/// The time limit of `failover` without `--timeout`. If the source has responded, a failover
 /// first waits for its new partitions, its last records and its last consumer offsets. The limit is
 /// long enough for all three.
 const DEFAULT_FAILOVER_WAIT: Duration = Duration::from_secs(240);
@@ -175,10 +175,10 @@ pub enum Command {
     /// Make the standby active when the other cluster is down; may lose records
     ///
     /// Before it asks for confirmation, the command shows whether the active cluster is reachable,
-    /// which cluster becomes active, and what may be lost. If the active cluster is reachable, use
-    /// switch instead, which loses nothing. Without a terminal, the command needs --yes.
+    /// which cluster becomes active, and what may be lost. It is refused if a switch is possible,
+    /// which loses nothing. Without a terminal, the command needs --yes.
     ///
-    /// With --to or --wait, it returns when the topics are writable, and shows what was left behind
+    /// It returns when the topics are writable, and shows what was left behind
     /// and the address for the clients. If the old cluster responds at first and then becomes
     /// unreachable, truemirror waits up to a minute for it.
     ///
@@ -194,7 +194,7 @@ pub enum Command {
     Stop(FailoverArgs),
     /// Make the standby active in a planned move, without data loss
     ///
-    /// Checks both clusters, waits for writes to stop or sets a write fence (--fence), mirrors the
+    /// Checks both clusters, sets a write fence or waits for writes to stop, mirrors the
     /// remaining records, syncs consumer offsets, and compares the end offsets. Only then does the
     /// standby become active. Exits with 0 and prints the address for the clients once the topics
     /// are writable. If the active cluster becomes unreachable or --timeout expires first, the

@@ -21,7 +21,7 @@ Exit codes:
   2   invalid usage
   3   failover: it would lose more than --max-loss or --max-lag allow
   4   status: ready to switch, but action is needed; replay: done, but keys were written concurrently
-  5   failover: writable, but could not catch up with a reachable cluster
+  5   failover: writable, but a reachable cluster keeps records that were not mirrored
   78  invalid configuration: the output lists every error with its line and column";
 
 pub const INIT_HELP: &str = "\
@@ -93,18 +93,18 @@ Examples:
   truemirror failover --to west --yes --abandon-source     # stops waiting for the other cluster
 
 Exit codes: 0 done, 1 rejected or not writable in time, 2 no terminal and no --yes, 3 above a limit,
-5 writable, but could not catch up with a reachable cluster";
+5 writable, but a reachable cluster keeps records that were not mirrored";
 
 pub const STOP_HELP: &str = "\
 Examples:
   truemirror stop --mirror east-to-west --topics orders --dry-run
-  truemirror stop --mirror east-to-west --topics orders --wait";
+  truemirror stop --mirror east-to-west --topics orders";
 
 pub const SWITCH_HELP: &str = "\
 Examples:
   truemirror switch --to west --dry-run     # checks, and lists the active clients
   truemirror switch --to west
-  truemirror switch --to west --fence       # blocks the producers with an ACL
+  truemirror switch --to west --fence=false   # sets no ACL, and waits for the producers to stop
   truemirror switch --to west --topics orders --yes";
 
 pub const FINISH_HELP: &str = "\

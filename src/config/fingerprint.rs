@@ -3,6 +3,7 @@
 //! TLS settings and credentials, which may differ from host to host.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::Method;
@@ -10,11 +11,11 @@ use truemirror_domain::records::align::OnGap;
 use truemirror_domain::state_topic::late_start::Start;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 
-use super::{Config, Groups, Mirror, OnUnselected};
+use super::{Config, Mirror, OnUnselected};
 
-/// The upper 32 bits of each fingerprint identify the hash scheme. Versions 0.1.0 and 0.2.0 use all
-/// 64 bits for a different hash.
-const SCHEME: u64 = 0x746d_0001;
+/// The upper 32 bits of each fingerprint identify the hash scheme. It changes whenever a default
+/// does, because the same file then gives other settings.
+const SCHEME: u64 = 0x746d_0002;
 
 /// True if two fingerprints prove that the configurations differ. False if one of them is absent or
 /// uses another hash scheme, as during an upgrade.
@@ -38,38 +39,9 @@ impl Checksum {
     /// compared with fingerprints that other versions have computed, in running processes and in
     /// the state topic.
     fn add_mirror(&mut self, mirror: &Mirror) {
-        self.add_later_keys(mirror);
         self.add_selection(mirror);
         self.add_numbers(mirror);
         self.add_choices(mirror);
-    }
-
-    /// Adds the settings that are newer than the hash scheme. They add nothing while they have
-    /// their defaults.
-    fn add_later_keys(&mut self, mirror: &Mirror) {
-        let prefix = &mirror.topics.filter.prefix;
-        let start = match mirror.topics.start {
-            Start::Earliest => None,
-            Start::Latest => Some(-1),
-            Start::Time(time) => Some(time),
-        };
-        let max_wait = mirror.groups.max_wait;
-        let max_wait = (max_wait != Groups::DEFAULT_MAX_WAIT).then_some(max_wait.as_nanos());
-
-        self.add("prefix", (!prefix.is_empty()).then(|| prefix.text()));
-        self.add("start", start);
-        self.add("fence_standby", mirror.policy.fence_standby.then_some(true));
-        self.add(
-            "keep_deleted",
-            mirror.policy.keep_deleted.map(|time| time.as_nanos()),
-        );
-        self.add(
-            "shared_address",
-            mirror.policy.shared_address.then_some(true),
-        );
-        self.add("standby_readers", mirror.policy.standby_readers.texts());
-        self.add("ignore_principals", mirror.acls.ignore_principals.texts());
-        self.add("groups.max_wait", max_wait);
     }
 
     fn add_selection(&mut self, mirror: &Mirror) {
@@ -79,6 +51,11 @@ impl Checksum {
             groups,
             ..
         } = mirror;
+        let start = match topics.start {
+            Start::Earliest => None,
+            Start::Latest => Some(-1),
+            Start::Time(time) => Some(time),
+        };
 
         self.add("name", [&mirror.name]);
         self.add("pair", &mirror.pair);
@@ -92,6 +69,10 @@ impl Checksum {
         self.add("groups.include", groups.filter.include.texts());
         self.add("groups.exclude", groups.filter.exclude.texts());
         self.add("acls", mirror.acls.filter.texts());
+        self.add("prefix", [topics.filter.prefix.text()]);
+        self.add("start", start);
+        self.add("standby_readers", mirror.policy.standby_readers.texts());
+        self.add("ignore_principals", mirror.acls.ignore_principals.texts());
     }
 
     fn add_numbers(&mut self, mirror: &Mirror) {
@@ -113,6 +94,7 @@ impl Checksum {
             retry.initial,
             retry.max,
         ];
+        let nanos = |time: Option<Duration>| time.map(|time| time.as_nanos());
 
         self.add("replicas", replicas);
         self.add("sizes", sizes);
@@ -121,6 +103,8 @@ impl Checksum {
         self.add("append.rate", append.max_bytes_per_second);
         self.add("limits", [fill.prefix_limit, retry.max_attempts.into()]);
         self.add("times", times.map(|time| time.as_nanos()));
+        self.add("keep_deleted", nanos(mirror.policy.keep_deleted));
+        self.add("groups.max_wait", nanos(mirror.groups.max_wait));
     }
 
     /// Adds the boolean and enum settings. Enums are hashed as booleans, because the name of a
@@ -132,7 +116,10 @@ impl Checksum {
             mirror.quotas.sync,
             mirror.fetch.has_fixed_sizes,
             mirror.append.back_off,
+            mirror.append.overlap,
             policy.rescue,
+            policy.fence_standby,
+            policy.shared_address,
         ];
         let keeps_unselected = mirror.topics.on_unselected == OnUnselected::Keep;
         let method = [Method::Append, Method::Takeover].map(|method| method == mirror.fill.method);
@@ -188,8 +175,8 @@ mod tests {
     }
 
     #[test]
-    fn the_fingerprint_of_a_default_configuration_is_the_same_in_every_version() {
-        assert_eq!(config("").fingerprint(), 0x746d_0001_3fae_dfab);
+    fn the_fingerprint_of_a_default_configuration_changes_only_with_the_scheme() {
+        assert_eq!(config("").fingerprint(), 0x746d_0002_fffb_bf44);
         assert_eq!(
             config("groups.sync = true").fingerprint(),
             config("").fingerprint()
@@ -207,7 +194,10 @@ mod tests {
             "topics.exclude = ['x']",
             "topics.join_exclude = ['x']",
             "topics.config_exclude = ['x']",
-            "topics.on_unselected = 'keep'",
+            "topics.on_unselected = 'stop'",
+            "groups.max_wait = '1m'",
+            "append.overlap = true",
+            "policy.fence_standby = false",
             "topics.replication_factor = 2",
             "groups.sync = false",
             "groups.exclude = ['x']",
@@ -226,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_fingerprint_from_an_older_hash_scheme_does_not_count_as_a_different_configuration() {
-        for theirs in [0, 0x9d3c_51e2_07aa_41f8] {
+        for theirs in [0, 0x9d3c_51e2_07aa_41f8, 0x746d_0002_fffb_bf44] {
             assert!(!are_known_to_differ(config("").fingerprint(), theirs));
         }
     }

@@ -442,7 +442,8 @@ fn read_groups(section: &Section<'_>) -> Groups {
         },
         interval: section.duration("interval", Groups::DEFAULT_INTERVAL),
         is_interval_fixed: section.has("interval"),
-        max_wait: section.duration_from_zero("max_wait", Groups::DEFAULT_MAX_WAIT),
+        max_wait: Some(section.duration_from_zero("max_wait", Duration::ZERO))
+            .filter(|_| section.has("max_wait")),
     }
 }
 
@@ -533,16 +534,26 @@ fn read_append(section: &Section<'_>) -> Append {
     let max_in_flight =
         section.integer("max_in_flight", MAX_IN_FLIGHT, 1..=MAX_IN_FLIGHT, &allowed);
 
-    Append {
+    let append = Append {
         acks: section.choice(
             "acks",
             Acks::Leader,
             &[("1", Acks::Leader), ("\"all\"", Acks::All)],
         ),
         max_in_flight,
+        overlap: section.flag("overlap", false),
         back_off: section.flag("back_off", true),
         max_bytes_per_second: read_rate(section),
+    };
+
+    if append.overlap && append.acks == Acks::All {
+        section.report_at_value(
+            "overlap",
+            "an overlap does not wait for the followers, allowed: either this setting or acks = \
+             \"all\"",
+        );
     }
+    append
 }
 
 /// Reads `max_bytes_per_second`; `None` if no limit is set.
@@ -595,7 +606,7 @@ fn read_policy(section: &Section<'_>, destination: &Destination, is_paired: bool
     let policy = Policy {
         shared_address,
         standby_readers: read_patterns(section, "standby_readers", &[]),
-        fence_standby: section.flag("fence_standby", shared_address),
+        fence_standby: section.flag("fence_standby", true),
         on_gap: section.choice(
             "on_gap",
             OnGap::Fill,

@@ -39,6 +39,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::address::Address;
+use truemirror_domain::comparison::clock::LONGEST_TRANSACTION;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::Method;
 use truemirror_domain::partition::retry::RetryPolicy;
@@ -369,9 +370,9 @@ impl Topics {
 pub enum OnUnselected {
     /// Reloading the configuration ends the mirroring of the topic and makes it writable, as
     /// `truemirror stop` does.
-    #[default]
     Stop,
     /// The mirrored topic stays read-only, and mirroring resumes when it is selected again.
+    #[default]
     Keep,
 }
 
@@ -386,14 +387,18 @@ pub struct Groups {
     pub interval: Duration,
     /// True if `interval` is set explicitly, in which case active groups are not synced more often.
     pub is_interval_fixed: bool,
-    /// How long a lagging topic may delay the sync of consumer offsets. With zero, offsets are
-    /// synced without waiting.
-    pub max_wait: Duration,
+    /// How long a lagging topic may delay the sync of consumer offsets, without `status` objecting.
+    /// With zero, offsets are synced without waiting.
+    pub max_wait: Option<Duration>,
 }
 
 impl Groups {
     pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
-    pub const DEFAULT_MAX_WAIT: Duration = Duration::from_secs(60);
+    /// How long offset sync waits for a topic. Without `max_wait`, that is until a transaction counts
+    /// as hanging, and a topic that is then passed makes `status` unready.
+    pub fn wait_limit(&self) -> Duration {
+        self.max_wait.unwrap_or(LONGEST_TRANSACTION)
+    }
 }
 
 /// `[mirror.acls]`
@@ -457,6 +462,8 @@ pub struct Append {
     /// Produce requests in flight per partition, 1 to 5: a broker remembers five batches per
     /// producer.
     pub max_in_flight: usize,
+    /// A partition that falls behind on small transactions stops waiting for the followers.
+    pub overlap: bool,
     /// Slows down catch-up while the destination responds slowly and may have other producers.
     pub back_off: bool,
     /// Maximum bytes that this process appends in a second. Default: no limit.

@@ -11,11 +11,9 @@ use crate::document::{Section, Text};
 use crate::{NamePatterns, OnUnselected, TopicFilter, Topics, is_topic_name};
 
 /// Topic configs that depend on the cluster, and by default are not copied.
-pub const CONFIG_EXCLUDE: [&str; 6] = [
+pub const CONFIG_EXCLUDE: [&str; 4] = [
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",
-    "min.insync.replicas",
-    "unclean.leader.election.enable",
     "remote.*",
     "local.retention.*",
 ];
@@ -79,7 +77,7 @@ fn read_on_unselected(section: &Section<'_>) -> OnUnselected {
         ("\"stop\"", OnUnselected::Stop),
         ("\"keep\"", OnUnselected::Keep),
     ];
-    section.choice("on_unselected", OnUnselected::Stop, &choices)
+    section.choice("on_unselected", OnUnselected::Keep, &choices)
 }
 
 fn read_replication_factor(section: &Section<'_>) -> i16 {

@@ -1,20 +1,21 @@
-//! Keeps the standby's producer IDs above those of the active cluster, if clients reach both
-//! clusters through one address (`shared_address`). A running producer keeps its ID when it moves
-//! to the standby. If another producer had the same ID there, the broker would drop batches as
-//! duplicates. So this job requests IDs from the standby and discards them until it is far enough
-//! ahead.
+//! Keeps the standby's producer IDs above those of the active cluster. A running producer keeps its
+//! ID when it moves to the standby. If another producer had the same ID there, the broker would drop
+//! batches as duplicates. So this job requests IDs from the standby and discards them until it is
+//! far enough ahead.
 //!
 //! It runs in the process that coordinates the mirror, and holds no lock, so it cannot delay a
 //! failover. `domain::failover::producer_ids` chooses the margin.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::info;
-use truemirror_coordinator::Pairing;
+use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::TopicValue;
+
 use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::snapshot::Direction;
@@ -58,10 +59,10 @@ enum MarginProblem {
 
 /// Runs until the mirror stops.
 #[truemirror_host::boxed]
-pub async fn run(context: MirrorContext, pairing: Arc<Pairing>) {
+pub async fn run(context: MirrorContext) {
     let job = IdJob {
         context: &context,
-        pairing: &pairing,
+
         highest_active: 0,
         goal: None,
         has_margin: false,
@@ -74,7 +75,7 @@ pub async fn run(context: MirrorContext, pairing: Arc<Pairing>) {
 
 struct IdJob<'j> {
     context: &'j MirrorContext,
-    pairing: &'j Pairing,
+
     /// The highest producer ID seen on the active cluster, including on brokers that have since
     /// gone down.
     highest_active: i64,
@@ -98,13 +99,26 @@ impl Periodic for IdJob<'_> {
 
         // The problem is stored while the destination is active too. `status` then reports it from
         // the first moment after a move, without waiting for this job.
-        let plan = self.pairing.plan();
-        if plan.topics_at(Direction::Source).next().is_none() {
+        let (is_source_active, is_standby) = match states.pairing(mirror) {
+            Some(pairing) => {
+                let plan = pairing.plan();
+                let is_active = plan.topics_at(Direction::Source).next().is_some();
+                (is_active, plan.standby.is_some())
+            }
+            None => {
+                let is_stopped =
+                    |record: &TopicValue| Some(record.desired == DesiredState::Stopped);
+                let stopped = states.model().pick_topics(mirror, is_stopped);
+                let has = |wanted| stopped.values().any(|is_stopped| *is_stopped == wanted);
+                (has(false), !has(true))
+            }
+        };
+        if !is_source_active {
             return self.rest(MarginProblem::Uncompared);
         }
         // Only one cluster may advance its IDs. If each were the standby for some topics, and both
         // advanced, each would chase the other forever.
-        if plan.standby.is_none() {
+        if !is_standby {
             let destination = self.context.destination.name();
             let cause = format!("{destination} is not known to be the standby for all topics");
             return self.rest(MarginProblem::Known(cause));

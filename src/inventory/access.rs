@@ -10,6 +10,8 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::seen::Unread;
 use truemirror_kafka::admin::AdminError;
 use truemirror_kafka::admin::acls::describe_acls;
+use truemirror_kafka::admin::describe_cluster;
+use truemirror_kafka::admin::permissions::{ALTER, lacks};
 use truemirror_kafka::admin::quotas::describe_scram_users;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::connection::{Connection, RequestError};
@@ -21,6 +23,8 @@ pub struct Access {
     pub acls: Option<BTreeSet<AclRule>>,
     /// The SCRAM users with their mechanisms, if the cluster shows them.
     pub users: Option<BTreeMap<Arc<str>, Vec<&'static str>>>,
+    /// The cluster says that truemirror lacks the permission to change ACLs.
+    pub lacks_alter: bool,
 }
 
 pub(crate) async fn read_access(cluster: &Cluster) -> Result<Access, Unread> {
@@ -34,7 +38,17 @@ pub(crate) async fn read_access(cluster: &Cluster) -> Result<Access, Unread> {
         Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => Some(BTreeMap::new()),
         Err(_) => None,
     };
-    Ok(Access { acls, users })
+    let mut lacks_alter = false;
+    if acls.is_some()
+        && let Ok(described) = describe_cluster(&connection, request_timeout).await
+    {
+        lacks_alter = lacks(described.cluster_authorized_operations, ALTER);
+    }
+    Ok(Access {
+        acls,
+        users,
+        lacks_alter,
+    })
 }
 
 /// `None` without an authorizer. `Unread::Blocked` means that truemirror may not list the ACLs.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use truemirror_coordinator::Deletion;
 use truemirror_domain::partition::{Desired, Event};
+use truemirror_domain::state_topic::switch::Fencing;
 use truemirror_domain::state_topic::switch::SwitchStep;
 
 use super::context::Context;
@@ -61,7 +62,7 @@ impl StateReader {
         // mirrored in the state topic. The source is idle or fenced by then, so the range hardly
         // changes any more.
         let switch = model.switch(&cx.name).filter(|switch| {
-            let first_step = if switch.options.fence {
+            let first_step = if switch.options.fence == Fencing::All {
                 SwitchStep::Quiet
             } else {
                 SwitchStep::Offsets

@@ -90,14 +90,16 @@ impl Inspector {
     }
 
     /// The time within which the sync jobs should resolve any difference between the clusters: two
-    /// sync intervals, plus the longest time that the sync of a consumer offset waits for its
+    /// sync intervals, plus the time that the sync of a consumer offset usually waits at most for its
     /// records to be mirrored.
     pub fn grace_period(&self) -> Duration {
+        const USUAL_WAIT: Duration = Duration::from_secs(60);
+
         let mirror = &self.setup.mirror;
         let round = mirror.groups.interval.max(mirror.metadata_refresh_interval);
         round
             .saturating_mul(2)
-            .saturating_add(mirror.groups.max_wait)
+            .saturating_add(mirror.groups.max_wait.unwrap_or(USUAL_WAIT))
     }
 
     /// Returns the verdict on the mirror, followed by the verdict on the opposite mirror if there

@@ -60,8 +60,7 @@ pub struct SwitchVerdict {
     pub is_source_active: bool,
     /// A switch started by an earlier command is still running.
     pub switch_runs: bool,
-    /// See [`crate::Verdict::fences_source`].
-    pub fences_source: Option<bool>,
+
     /// Consumer groups have kept consuming selected topics on the source since those topics moved,
     /// so the switch has newer offsets to sync.
     pub carries_offsets: bool,
@@ -83,7 +82,6 @@ impl SwitchVerdict {
         let is_source_active =
             !due.is_empty() && own.is_some_and(|verdict| verdict.source.active_topics > 0);
 
-        let fences_source = own.and_then(|verdict| verdict.fences_source);
         let rescue_topics = own.and_then(rescue_topics_note).filter(|_| !due.is_empty());
         let switch_runs = report.switch_runs(mirror);
         let mut findings = report.into_findings(mirror, is_selected);
@@ -127,7 +125,6 @@ impl SwitchVerdict {
             staying,
             is_source_active,
             switch_runs,
-            fences_source,
             carries_offsets,
         }
     }

@@ -184,7 +184,13 @@ impl<'a> Subject<'a> {
 
     /// Returns the arguments for saving this topic's records in `rescue_topic`.
     pub fn rescue_parts(&self, rescue_topic: Arc<str>, wall_clock_ms: fn() -> i64) -> RescueParts {
+        let stale_below = self
+            .states
+            .iter()
+            .filter_map(|(index, state)| Some((*index, state.data_loss.uncertain_from?)));
+
         RescueParts {
+            stale_below: stale_below.collect(),
             source: self.clusters.source.clone(),
             destination: self.clusters.destination.clone(),
             topic: Arc::clone(self.name),

@@ -118,6 +118,8 @@ pub struct RescueParts {
     pub destination_topic_id: TopicId,
     /// Its number of partitions at the destination.
     pub partitions: i32,
+    /// For each partition that may have missed tombstones, the offset from which it has.
+    pub stale_below: BTreeMap<i32, i64>,
     /// The name of the rescue topic, as built by
     /// [`rescue_topic`](truemirror_domain::topics::rescue::rescue_topic). A process that continues
     /// after a crash must use the same name.
@@ -339,6 +341,9 @@ impl Rescue {
         let decided = from..bounds.destination_stable;
         let undecided = from.max(bounds.destination_stable)..bounds.destination_end;
 
+        let stale_below = self.parts.stale_below.get(&partition.partition);
+        let stale_end = stale_below.map_or(0, |offset| bounds.source_end.min(*offset));
+
         // The source is always read as its consumers see it.
         let read_source = |range| logs.source.read(range, ReadCommitted).sparing();
 
@@ -363,6 +368,12 @@ impl Rescue {
                 let Some(record) = pair.to_rescue().cloned() else {
                     continue;
                 };
+
+                // The source has compacted such a record away. If its tombstone was missed, a replay
+                // would bring a deleted key back.
+                if pair.is_copy() && pair.records().0.is_none() && record.offset < stale_end {
+                    continue;
+                }
 
                 // A foreign record takes up an offset, so the mirrored records after it have other
                 // offsets than their originals. Such a record is skipped only if the source has one

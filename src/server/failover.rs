@@ -334,10 +334,17 @@ impl MirrorService {
         source_ends: &SourceEnds,
     ) -> Result<Outcomes, CallError> {
         let names: Vec<Arc<str>> = topics.iter().map(|(name, _)| Arc::clone(name)).collect();
+        let running = self.running(&request.mirror_name);
+        let keeps_names = running.as_ref().is_some_and(|running| running.keeps_names);
+        if let Some(running) = running.filter(|_| request.raise_epochs && !request.dry_run) {
+            let millis = u64::try_from(request.epochs_timeout_ms).unwrap_or(0);
+            running.switcher.epochs.allow(Duration::from_millis(millis));
+        }
+
         let options = StopOptions {
             seen_offset: seen_offset(request),
             dry_run: request.dry_run,
-            raise_epochs: request.raise_epochs,
+            raise_epochs: request.raise_epochs || (keeps_names && !request.declines_epochs),
             is_for_all: is_for_all(&request.patterns),
         };
 

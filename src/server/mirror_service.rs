@@ -77,6 +77,8 @@ pub struct RunningMirror {
     pub previews: Previews,
     pub switcher: Switcher,
     pub inspector: Arc<Inspector>,
+    /// The mirror has no topic prefix, so a running client can follow a move.
+    pub keeps_names: bool,
 }
 
 /// Handles the mirror requests in this process. Cheap to clone.

@@ -381,11 +381,17 @@ fn recovery(value: &PartitionValue) -> PartitionWrite {
         state => state,
     };
 
+    // A stopped topic belongs to its clients, so nothing is left to block.
+    let data_loss = match value.state {
+        PartitionState::Stopped => DataLoss::default(),
+        _ => value.data_loss.of_kept_copy(),
+    };
+
     PartitionWrite {
         state: failed.then_some(retried_as),
         expected_state_epoch: Some(value.state_epoch),
         retry_attempt: failed.then_some(0),
-        data_loss: Some(DataLoss::default()),
+        data_loss: Some(data_loss),
         ..PartitionWrite::default()
     }
 }

@@ -4,6 +4,7 @@
 
 use std::slice::from_ref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use truemirror_coordinator::{Pairing, TurnError};
 use truemirror_domain::failback::direction::MirrorPhase;
@@ -11,6 +12,7 @@ use truemirror_domain::failback::planner::WaitCause;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::shard::{Command, Refusal, StopOptions};
 use truemirror_domain::state_topic::commands::PromotionCause;
+use truemirror_domain::state_topic::switch::{EpochRaising, Fencing};
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStart};
 use truemirror_sync::access::left_fences;
 use truemirror_sync::jobs::context::MirrorContext;
@@ -21,6 +23,9 @@ use truemirror_wire::switch_record::SwitchResult;
 use super::call_error::CallError;
 use super::changes::selection;
 use super::mirror_service::MirrorService;
+
+/// For this long after a switch was aborted, a failover is not refused in favour of another one.
+const RECENT_ABORT: Duration = Duration::from_secs(10 * 60);
 
 impl MirrorService {
     pub(super) async fn switch(
@@ -53,14 +58,16 @@ impl MirrorService {
             return Ok(BeginSwitchResponse::default());
         }
 
-        // The fence is stored with the other options, so a process of any version that resumes the
-        // switch sets it too.
-        if !options.fence {
+        // Both choices are stored with the other options, for a process that resumes the switch.
+        if options.fence == Fencing::Off && !request.declines_fence {
             let mut mirrored = Vec::from_iter(self.states.model().unstopped_topics(&mirror));
             mirrored.retain(&is_selected);
-            options.fence = Box::pin(switcher.implies_fence(&mirrored)).await;
+            options.fence = Box::pin(switcher.implied_fence(&mirrored)).await;
         }
-        let has_fence = options.fence;
+        if options.epochs == EpochRaising::Off && !request.declines_epochs && running.keeps_names {
+            options.epochs = EpochRaising::BestEffort;
+        }
+        let has_fence = options.fence == Fencing::All;
 
         let context = &running.lister.context;
         let result = self.select_and_begin(context, &mut options, is_selected, dry_run);
@@ -77,7 +84,10 @@ impl MirrorService {
             0 => Some(switcher.dry_run(options, result).await),
             id => Box::pin(switcher.preparations.poll(id, options, result)).await,
         };
+        let now_ms = (context.wall_clock_ms)();
+        let last = self.states.model().switch(&mirror);
         Ok(BeginSwitchResponse {
+            is_untried: !last.is_some_and(|last| last.was_aborted_within(RECENT_ABORT, now_ms)),
             is_unprepared: result.is_none(),
             has_fence,
             switch: result.unwrap_or_default(),

@@ -145,14 +145,8 @@ fn reversed(tables: &Table, name: &str, site: Option<&str>) -> Result<String, Co
 
     let mut policy = take_table(&mut mirror, "policy");
     policy.insert("on_divergence".to_owned(), "recreate".into());
-    policy.entry("fence_standby").or_insert(true.into());
-    mirror.insert("policy".to_owned(), Value::Table(policy));
 
-    let mut topics = take_table(&mut mirror, "topics");
-    topics
-        .entry("on_unselected")
-        .or_insert_with(|| "keep".into());
-    mirror.insert("topics".to_owned(), Value::Table(topics));
+    mirror.insert("policy".to_owned(), Value::Table(policy));
 
     move_ports(&mut tables);
     let header = header(name, &forth, &back, suggested_policy);
@@ -186,8 +180,8 @@ fn header(name: &str, forth: &Table, back: &str, suggested_policy: &str) -> Stri
         .and_then(|policy| policy.get("on_divergence"));
     if on_divergence.is_none_or(|policy| policy.as_str() == Some("fail")) {
         out.push_str(&format!(
-            "# CHECK: [mirror.policy] of {name} needs on_divergence = \"{suggested_policy}\" and \
-             fence_standby = true. Without them, only this\n\
+            "# CHECK: [mirror.policy] of {name} needs on_divergence = \"{suggested_policy}\". \
+             Without it, only this\n\
              # direction recovers from a failover. Then grant the permissions from: truemirror \
              check --grants --for drill,failback,switch,replay\n"
         ));

@@ -13,6 +13,7 @@ mod bystander;
 mod chance;
 mod digest;
 mod directions;
+mod insisting;
 mod journey;
 mod kafka;
 mod network;

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
+use truemirror_domain::topics::desired::MIN_INSYNC_REPLICAS;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::admin::{describe_some_configs, effective};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, PartitionMetadata, Topics};
@@ -45,8 +46,6 @@ const LONG_PAUSE: Duration = Duration::from_secs(60);
 const PARTITIONS_PER_ATTEMPT: usize = 5_000;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 type ReplicaOrders = BTreeMap<TopicPartition, Vec<BrokerId>>;
 

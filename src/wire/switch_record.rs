@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::reasons::Reason;
+use truemirror_domain::state_topic::switch::{EpochRaising, Fencing};
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStart, SwitchStep, SwitchValue};
 
 use super::schema::wire_struct;
@@ -17,9 +18,9 @@ wire_struct! {
         names: Vec<Arc<str>> [0..],
         /// Regular expressions for the whole names of further topics.
         patterns: Vec<Arc<str>> [0..],
-        /// Whether to deny writes at the source with an ACL.
+        /// Whether to deny writes to all topics at the source with an ACL.
         fence: bool [0..],
-        /// Whether to raise the destination's leader epochs above those of the source.
+        /// Whether the operator has asked to raise the destination's leader epochs.
         raise_epochs: bool [0..],
         /// The time until the switch is aborted, in milliseconds.
         timeout_ms: i64 [0..],
@@ -27,6 +28,10 @@ wire_struct! {
     tagged {
         /// Missing permissions of applications do not block the switch.
         0 => ignore_rights: bool [0..],
+        /// Without `fence`: deny writes to the topics that an ACL can fence.
+        1 => fences_where_possible: bool [0..],
+        /// Without `raise_epochs`: raise the epochs as far as that is quick.
+        2 => tries_epochs: bool [0..],
     }
 }
 
@@ -90,8 +95,10 @@ impl SwitchOptionsFields {
         Self {
             names: options.names.clone(),
             patterns: options.patterns.clone(),
-            fence: options.fence,
-            raise_epochs: options.raise_epochs,
+            fence: options.fence == Fencing::All,
+            fences_where_possible: options.fence == Fencing::WherePossible,
+            raise_epochs: options.epochs == EpochRaising::Requested,
+            tries_epochs: options.epochs == EpochRaising::BestEffort,
             ignore_rights: options.ignore_rights,
             timeout_ms: millis(options.timeout),
         }
@@ -101,8 +108,16 @@ impl SwitchOptionsFields {
         SwitchOptions {
             names: self.names,
             patterns: self.patterns,
-            fence: self.fence,
-            raise_epochs: self.raise_epochs,
+            fence: match (self.fence, self.fences_where_possible) {
+                (true, _) => Fencing::All,
+                (false, true) => Fencing::WherePossible,
+                (false, false) => Fencing::Off,
+            },
+            epochs: match (self.raise_epochs, self.tries_epochs) {
+                (true, _) => EpochRaising::Requested,
+                (false, true) => EpochRaising::BestEffort,
+                (false, false) => EpochRaising::Off,
+            },
             ignore_rights: self.ignore_rights,
             timeout: duration(self.timeout_ms),
         }

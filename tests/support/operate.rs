@@ -13,8 +13,42 @@ use super::{HANG, poll_until};
 /// was deleted.
 pub const STOPPED_TOPIC: &str = r#""\x00\x06"#;
 
-/// Runs a command of an operator against the daemon.
+/// Why a move cannot raise the leader epochs of most topics in the tests.
+pub const ONE_REPLICA: &str = "the partition has one replica";
+
+/// Runs a command of an operator against the daemon. A failover takes place even beside a healthy
+/// source.
 pub async fn operate(daemon: &mut Daemon, arguments: &[&str]) -> Output {
+    let output = operate_once(daemon, arguments).await;
+    let Some(switch) = switch_to_abort(arguments, &text(&output.stderr)) else {
+        return output;
+    };
+    operate_once(daemon, &switch).await;
+    operate_once(daemon, arguments).await
+}
+
+/// If `errors` refuse a failover, the arguments of a switch that is aborted before it changes
+/// anything. The failover is allowed after that.
+pub fn switch_to_abort<'a>(failover: &[&'a str], errors: &str) -> Option<Vec<&'a str>> {
+    if !errors.contains("A failover is allowed after an aborted switch") {
+        return None;
+    }
+
+    let mut switch = vec!["switch", "--yes", "--timeout", "1ms"];
+    let mut words = failover.iter().copied();
+    while let Some(word) = words.next() {
+        match word {
+            "--all" => switch.push(word),
+            "--to" | "--topics" | "--mirror" | "--server" | "--config" | "--command-config" => {
+                switch.extend([word, words.next().unwrap()]);
+            }
+            _ => {}
+        }
+    }
+    Some(switch)
+}
+
+pub async fn operate_once(daemon: &mut Daemon, arguments: &[&str]) -> Output {
     let server = daemon.addr_of("listener ready").await.to_string();
     let mut command = Command::new(env!("CARGO_BIN_EXE_truemirror"));
     command.args(arguments).args(["--server", &server]);
@@ -97,11 +131,13 @@ pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Runs a command for one topic of the mirror `test`, and expects its success.
+/// Runs and confirms a command for one topic of the mirror `test`, and expects that it is accepted.
 pub async fn topic_command(daemon: &mut Daemon, command: &str, topic: &str) {
     let mut arguments = vec![command, "--mirror", "test", "--topics", topic];
-    if command == "stop" {
-        arguments.push("--yes");
+    match command {
+        "stop" => arguments.extend(["--yes", "--wait=false"]),
+        "start" | "resume" | "recover" => arguments.push("--yes"),
+        _ => {}
     }
     done(daemon, &arguments).await;
 }

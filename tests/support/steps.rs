@@ -18,7 +18,7 @@ use super::checker::{CheckOptions, assert_equal};
 use super::daemon::{Daemon, config};
 use super::ends::{ends, wait_for_same_end};
 use super::kafka::{KafkaCluster, REQUEST_TIMED_OUT};
-use super::operate::done;
+use super::operate::{done, topic_command};
 use super::process::free_port;
 use super::producer::{Producer, ProducerOptions, TestRecord};
 use super::settings::Settings;
@@ -152,11 +152,7 @@ pub async fn approve_repair(daemon: &mut Daemon, mirror: &str, topic: &str) {
 /// Stops a topic and says how long it took until all of its partitions were STOPPED.
 pub async fn stop_and_time(daemon: &mut Daemon, topic: &str, count: usize) -> Duration {
     let asked = Instant::now();
-    done(
-        daemon,
-        &["stop", "--mirror", "test", "--topics", topic, "--yes"],
-    )
-    .await;
+    topic_command(daemon, "stop", topic).await;
     let stopped = |status: &Value| {
         let all = partitions(status).iter();
         all.filter(|one| one["topic"] == topic && one["state"] == "STOPPED")

@@ -25,7 +25,7 @@ destination:
   #   bind: 0.0.0.0:9096   # brokers get the address of the pod
 
 # The [[mirror]] sections, by name. At least one is required. Changes take effect without a restart.
-# topics.on_unselected is "keep" unless you set it, so that a typo cannot fail over a topic.
+# With strimzi.cluster, policy.fence_standby is false unless you set it: docs/guide/kubernetes.md#keep-the-write-fence.
 mirrors: {}
   # east-to-west:
   #   source:

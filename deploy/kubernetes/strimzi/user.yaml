@@ -15,7 +15,7 @@ spec:
       - resource: {type: cluster}
         operations: [Alter, DescribeConfigs]
       - resource: {type: group, name: "*"}
-        operations: [AlterConfigs, DescribeConfigs, Read]
+        operations: [AlterConfigs, Delete, DescribeConfigs, Read]
       - resource: {type: topic, name: "__mirror_state"}
         operations: [Create, Describe, DescribeConfigs, Read, Write]
       - resource: {type: topic, name: "orders"}

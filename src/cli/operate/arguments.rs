@@ -109,14 +109,13 @@ pub struct PauseArgs {
 }
 
 const FAILOVER_TIMEOUT_HELP: &str =
-    "Timeout for a response, and for --wait [default: 35s for a response, 4m for --wait]";
+    "Timeout for a response, and until the topics are writable [default: 35s and 4m]";
 
 /// Limits on the loss of a failover, for schedulers.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub struct LimitArgs {
     /// Change nothing and exit with 3 if a failover would lose more records than this, or an
-    /// unknown number; 0 also rules out open transactions. With --wait, this many records may be
-    /// left behind
+    /// unknown number; 0 also rules out open transactions. This many records may be left behind
     #[arg(long, value_name = "RECORDS")]
     pub max_loss: Option<u64>,
     /// Change nothing and exit with 3 if a failover would lose records older than this, or if their
@@ -153,26 +152,31 @@ pub struct FailoverFlags {
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
-    /// Raise the leader epochs above those of the other cluster before the topics are writable, for
-    /// consumers that keep running
-    #[arg(long)]
-    pub raise_epochs: bool,
-    /// Wait until the topics are writable and show the result, or exit with 1 after --timeout;
-    /// implied by --to
-    #[arg(long, conflicts_with = "dry_run")]
-    pub wait: bool,
-    /// The time limit of `--wait`, if it is not that of `--timeout`.
+    /// Let the elections that raise the leader epochs take the whole --timeout instead of 15 s. With
+    /// false, do not raise them; running consumers may then skip records
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub raise_epochs: Option<bool>,
+    /// With false, return before the topics are writable, and without the result
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", conflicts_with = "dry_run")]
+    pub wait: Option<bool>,
+    /// The time limit of the wait, if it is not that of `--timeout`.
     #[arg(skip)]
     pub wait_limit: Option<Duration>,
-    /// Do not wait for the other cluster, and leave its unmirrored records behind. Also applies to
-    /// a failover that is in progress
+    /// Do not wait for the other cluster, even if a switch is possible, and leave its unmirrored
+    /// records behind. Also applies to a failover that is in progress
     #[arg(long, conflicts_with = "dry_run")]
     pub abandon_source: bool,
-    /// Print the result as JSON, with the end offset of each partition; implies --wait
+    /// Print the result as JSON, with the end offset of each partition
     #[arg(long, conflicts_with = "dry_run")]
     pub json: bool,
     #[command(flatten)]
     pub limits: LimitArgs,
+}
+
+impl FailoverFlags {
+    pub(super) fn waits(&self) -> bool {
+        self.json || self.wait != Some(false)
+    }
 }
 
 const SWITCH_TIMEOUT_HELP: &str =
@@ -203,13 +207,14 @@ pub struct SwitchFlags {
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
-    /// Deny writes on the active cluster with an ACL, instead of waiting for its producers to stop
-    #[arg(long)]
-    pub fence: bool,
-    /// Raise the leader epochs above those of the other cluster, for consumers that keep
-    /// running
-    #[arg(long)]
-    pub raise_epochs: bool,
+    /// Require the write fence on the active cluster, which is otherwise set wherever an ACL can do
+    /// that. With false, only wait for the producers to stop
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub fence: Option<bool>,
+    /// Let the elections that raise the leader epochs take the whole --timeout instead of 15 s. With
+    /// false, do not raise them; running consumers may then skip records
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub raise_epochs: Option<bool>,
     /// Switch even if applications are missing ACLs or SCRAM users on the standby
     #[arg(long)]
     pub ignore_rights: bool,

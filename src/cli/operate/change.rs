@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
@@ -117,8 +118,9 @@ pub(super) struct TopicCommand<'a> {
     pub(super) dry_run: bool,
     pub(super) change: Change,
     pub(super) selection: Selection,
-    /// Only `failover` can raise leader epochs.
-    pub(super) raise_epochs: bool,
+    /// `failover --raise-epochs`.
+    pub(super) raise_epochs: Option<bool>,
+    pub(super) epochs_timeout: Duration,
     pub(super) output: Output,
 }
 
@@ -131,7 +133,8 @@ impl<'a> TopicCommand<'a> {
             dry_run: flags.dry_run,
             change,
             selection: flags.topics.selection(),
-            raise_epochs: false,
+            raise_epochs: None,
+            epochs_timeout: Duration::ZERO,
             output: Output::Text,
         }
     }
@@ -266,7 +269,13 @@ impl<'a> TopicCommand<'a> {
                 state_validation_offset,
                 patterns,
                 switch: SwitchOptionsFields::default(),
-                raise_epochs: self.raise_epochs
+                raise_epochs: self.raise_epochs == Some(true),
+                epochs_timeout_ms: self
+                    .epochs_timeout
+                    .as_millis()
+                    .try_into()
+                    .unwrap_or(i64::MAX),
+                declines_epochs: self.raise_epochs == Some(false)
             }),
             Change::Recover => call!(RecoverMirrorTopicsRequest {
                 mirror_name,

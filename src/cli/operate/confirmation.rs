@@ -9,7 +9,8 @@ use truemirror_wire::mirror_rpc::{MirrorRemovals, PermitRepairsResponse};
 use super::arguments::RemovalFlags;
 use super::change::{Change, ChangeResponse, TopicCommand};
 use super::connection::server::OperateError;
-use super::output::console::{confirm, print};
+use super::output::consent::Consent;
+use super::output::console::{eprint, print};
 use super::output::json;
 use super::removals::{Previewer, Wording, removal_text};
 
@@ -44,9 +45,8 @@ impl TopicCommand<'_> {
     }
 
     /// Prints the records that would be removed from the topics that a dry run accepts, and asks
-    /// for confirmation if there is a terminal. Scripts need no confirmation. In a pair, it then
-    /// stores a permit for the repairs that it has shown. Sends no dry run if the mirror never
-    /// removes records.
+    /// for confirmation. In a pair, it then stores a permit for the repairs that it has shown. Sends
+    /// no dry run if the mirror never removes records.
     async fn confirm_removals(
         &self,
         topics: &[Arc<str>],
@@ -92,16 +92,14 @@ impl TopicCommand<'_> {
             ));
         }
 
-        let needs_consent = !text.is_empty() && !self.dry_run && !flags.yes;
-        if needs_consent && truemirror_host::is_stdin_terminal() {
-            confirm(&format!(
-                "{text}\nType yes to remove these records from {}: ",
-                names.destination
-            ))
-            .await?;
+        let consent = Consent::unless(text.is_empty() || self.dry_run || flags.yes);
+        if consent != Consent::Waived {
+            eprint(&text)?;
         } else if !flags.json {
             print(&text)?;
         }
+        let act = format!("remove these records from {}", names.destination);
+        consent.obtain(&act).await?;
 
         previewer.permit(to_approve.log_ends, &removals).await?;
         Ok(removals)

@@ -57,8 +57,6 @@ pub struct Pairing {
     pub names: Names,
     /// False if a cluster is identified by its address, which can differ between the sites.
     pub are_clusters_named: bool,
-    /// Clients reach both clusters through one bootstrap address.
-    pub has_shared_address: bool,
     selector: TopicSelector,
     on_unselected: OnUnselected,
     /// The state topic of the destination.
@@ -113,7 +111,6 @@ impl Pairing {
                 is_one_file: config.other_site.is_some(),
             },
             are_clusters_named: config.names_both_clusters(mirror),
-            has_shared_address: mirror.policy.shared_address,
             selector: TopicSelector::new(&mirror.name, &mirror.topics.filter).with_states(here),
             on_unselected: mirror.topics.on_unselected,
             here: here.clone(),
@@ -136,7 +133,6 @@ impl Pairing {
         Self {
             names: self.names.reversed(),
             are_clusters_named: self.are_clusters_named,
-            has_shared_address: self.has_shared_address,
             selector: self.selector.clone(),
             on_unselected: self.on_unselected,
             here: self.records().there.cloned().unwrap_or_default(),
@@ -282,7 +278,6 @@ impl Pairing {
             now_ms,
             is_for_all: false,
             generation: snapshot.next_generation(now_ms),
-            has_shared_address: self.has_shared_address,
             snapshot,
         }
     }

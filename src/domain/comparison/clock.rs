@@ -20,7 +20,7 @@ const SHORT_GRACE: Duration = Duration::from_secs(20);
 
 /// Kafka's default of `transaction.max.timeout.ms`. A shorter transaction ends when its producer
 /// stops.
-const LONGEST_TRANSACTION: Duration = Duration::from_secs(15 * 60);
+pub const LONGEST_TRANSACTION: Duration = Duration::from_secs(15 * 60);
 
 /// The time that consumers get to leave the standby after the read fence has stopped them.
 const FENCED_GRACE: Duration = Duration::from_secs(60);
@@ -76,6 +76,18 @@ impl DifferenceClock {
             comparison.covers(&one.subject) || one.subject.kind == DifferenceKind::ProducerIds
         };
 
+        // Consumer offsets wait for the records, so they cannot be called stale while a log that the
+        // last comparison has found behind is still short of the same offset.
+        let delays_offsets = |one: &ClusterDifference| {
+            let key = (one.subject.clone(), one.partition);
+            let old = earlier.as_ref().and_then(|earlier| earlier.get(&key));
+            matches!(
+                one.subject.kind,
+                DifferenceKind::OpenTransaction | DifferenceKind::LogBehind
+            ) && old.is_some_and(|old| !has_reached(one, old))
+        };
+        let are_offsets_waiting = comparison.differences.iter().any(delays_offsets);
+
         let mut due = BTreeMap::new();
         for difference in comparison.differences.iter().filter(is_to_note) {
             let subject = &difference.subject;
@@ -91,6 +103,9 @@ impl DifferenceClock {
             };
 
             let one = match earlier.as_ref().map(|earlier| earlier.get(&key)) {
+                _ if are_offsets_waiting && subject.kind == DifferenceKind::OffsetBehind => {
+                    restarted(false)
+                }
                 // This is the first comparison in this process. It continues from the note that the
                 // previous coordinating process wrote.
                 None => restarted(noted.get(subject).is_some_and(|noted| noted.is_lasting)),

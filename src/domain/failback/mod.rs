@@ -32,8 +32,9 @@
 //! answers of both sites (`active`), and decides nothing else. `simulation/directions/following.rs`
 //! checks its laws.
 //!
-//! With `shared_address`, the mirror's coordinator keeps the standby's producer IDs above those of
-//! the active cluster (`failover/producer_ids.rs`), and denies Read to the standby's consumers
+//! The mirror's coordinator keeps the standby's producer IDs above those of
+//! the active cluster (`failover/producer_ids.rs`), and with `shared_address`
+//! denies Read to the standby's consumers
 //! (`sync/access/fences`). A command then also raises the leader epochs, and a switch sets the
 //! write fence (`failover/switch/implied_fence.rs`).
 //!

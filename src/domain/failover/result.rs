@@ -245,9 +245,8 @@ impl FailoverResult {
                 .any(StoppedPartition::may_be_missing_records)
     }
 
-    /// The upper bound of the records that the stop should have mirrored: they were decided before
-    /// the stop, and the source is still up. PAUSED and FAILED partitions are excluded, because the
-    /// operator knows that they are not mirrored.
+    /// The records that a source which is still up keeps for itself: all that were decided before
+    /// the stop, and the later ones that were counted.
     pub fn avoidably_missing_records(&self) -> i64 {
         if self.source == SourceAtEnd::Unreachable {
             return 0;
@@ -255,8 +254,7 @@ impl FailoverResult {
 
         let partitions = self.partitions.values();
         partitions
-            .filter(|partition| partition.ending != Ending::Halted)
-            .map(|partition| partition.decided_records)
+            .map(|partition| partition.decided_records.max(partition.least_records))
             .fold(0, i64::saturating_add)
     }
 
@@ -338,10 +336,11 @@ mod tests {
     }
 
     #[test]
-    fn only_stable_records_on_a_reachable_source_count_as_avoidable_loss() {
+    fn every_record_that_a_reachable_source_keeps_counts_as_avoidable_loss() {
         use SourceAtEnd::{Blocked, Listed, Unreachable};
 
         let later_writes = StoppedPartition {
+            least_records: 5,
             most_records: Some(5),
             ..StoppedPartition::at(10, Ending::CaughtUp)
         };
@@ -350,8 +349,8 @@ mod tests {
             (reported(Ending::SourceUnresponsive, None), Listed, 20),
             (reported(Ending::SourceUnresponsive, None), Unreachable, 0),
             (reported(Ending::SourceUnresponsive, None), Blocked, 20),
-            (reported(Ending::Halted, Some(30)), Listed, 0),
-            (later_writes, Listed, 0),
+            (reported(Ending::Halted, Some(30)), Listed, 20),
+            (later_writes, Listed, 5),
         ] {
             let result = FailoverResult {
                 source,

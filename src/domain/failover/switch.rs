@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use super::source_liveness::SILENT;
 use crate::reasons::Reason;
+use crate::state_topic::switch::Fencing;
 use crate::state_topic::switch::{SwitchOptions, SwitchStep};
 use crate::types::TopicPartition;
 
@@ -112,8 +113,7 @@ pub struct Progress {
     /// The name of the source cluster, for messages.
     source: String,
     step: SwitchStep,
-    /// The switch was requested with a write fence.
-    wants_fence: bool,
+    fence: Fencing,
     timeout: Duration,
     /// The write fence is in place for all topics of the switch.
     is_fenced: bool,
@@ -194,7 +194,7 @@ impl Progress {
         Self {
             source: source.to_owned(),
             step: recorded.min(SwitchStep::Quiet),
-            wants_fence: options.fence,
+            fence: options.fence,
             timeout: options.timeout,
             is_fenced: false,
             baseline: None,
@@ -225,7 +225,11 @@ impl Progress {
     }
 
     fn quiet_time(&self) -> Duration {
-        if self.wants_fence { SETTLE } else { QUIET }
+        if self.fence == Fencing::All {
+            SETTLE
+        } else {
+            QUIET
+        }
     }
 
     pub fn step(&self) -> SwitchStep {
@@ -244,7 +248,7 @@ impl Progress {
             format!(
                 "timed out after {:?} at the step \"{}\"{}",
                 self.timeout,
-                self.step.words(self.wants_fence),
+                self.step.words(self.fence),
                 reason.unwrap_or_default()
             )
             .into(),
@@ -272,13 +276,13 @@ impl Progress {
             }
             // The write fence is set only after the `Check` step, so that producers are not blocked
             // for a switch that cannot complete. A switch that gives up removes the fence again.
-            Event::Read { .. } if self.wants_fence && !self.is_fenced => SwitchAction::Fence,
+            Event::Read { .. } if self.fence.is_on() && !self.is_fenced => SwitchAction::Fence,
             Event::Read { asked_at, logs } => self.compare(asked_at, logs, now),
             // The baseline from the `Check` step is kept: if no end offset has moved since, the
             // source has been quiet for all of that time.
             Event::Allowed => {
                 self.step = SwitchStep::Quiet;
-                if self.wants_fence {
+                if self.fence.is_on() {
                     SwitchAction::Fence
                 } else {
                     SwitchAction::Read
@@ -400,10 +404,10 @@ impl Progress {
         self.baseline = Some(Baseline::new(logs, now));
         self.awaits_recorded_ends_until = None;
 
-        let remedy = if self.wants_fence {
+        let remedy = if self.fence.is_on() {
             "the write fence does not stop superusers"
         } else {
-            "stop its producers, or add --fence"
+            "stop its producers"
         };
         self.wait(format!(
             "{} is still receiving records in {names}; {remedy}",
@@ -471,7 +475,7 @@ mod tests {
 
     fn progress(step: SwitchStep, fence: bool) -> Progress {
         let options = SwitchOptions {
-            fence,
+            fence: if fence { Fencing::All } else { Fencing::Off },
             timeout: ms(60_000),
             ..SwitchOptions::default()
         };

@@ -127,12 +127,12 @@ impl PartitionValue {
             None => (self.reason.clone(), self.divergence),
         };
 
-        let starts_from_scratch = state == PartitionState::LogTruncation
-            && (self.state == PartitionState::Stopped || self.divergence.is_some());
-        let (adopted_end, data_loss) = if starts_from_scratch {
-            (-1, DataLoss::default())
-        } else {
-            (self.adopted_end, self.data_loss)
+        let (adopted_end, data_loss) = match (self.state, state) {
+            (PartitionState::Stopped, PartitionState::LogTruncation) => (-1, DataLoss::default()),
+            (_, PartitionState::LogTruncation) if self.divergence.is_some() => {
+                (-1, self.data_loss.of_kept_copy())
+            }
+            _ => (self.adopted_end, self.data_loss),
         };
 
         Ok(Self {

@@ -26,9 +26,6 @@ pub struct Command {
     pub snapshot: Snapshot,
     /// Orders this command after all earlier ones. See [`Snapshot::next_generation`].
     pub generation: i64,
-    /// Both clusters share one client address. Running consumers then move to this cluster without
-    /// a restart, so they need higher leader epochs than they saw on the other one.
-    pub has_shared_address: bool,
 }
 
 impl Draft<'_> {
@@ -98,11 +95,6 @@ impl Draft<'_> {
         if is_only_claimed && !options.dry_run {
             self.withdraw_claim(mirror, topic);
         }
-        let is_move = command.cause != PromotionCause::Release;
-        let options = StopOptions {
-            raise_epochs: options.raise_epochs || (is_move && command.has_shared_address),
-            ..options
-        };
         match self.stop_topic(mirror, topic, addition, options) {
             // The mirror has never written to this topic, so it is already writable and there is
             // nothing to stop.

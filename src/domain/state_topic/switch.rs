@@ -71,10 +71,10 @@ impl SwitchStep {
     }
 
     /// The name of the step, as shown to operators.
-    pub fn words(self, fence: bool) -> &'static str {
+    pub fn words(self, fence: Fencing) -> &'static str {
         match self {
             Self::Check => "check",
-            Self::Quiet if fence => "apply the write fence",
+            Self::Quiet if fence == Fencing::All => "apply the write fence",
             Self::Quiet => "wait for writes to stop",
             Self::Records => "mirror remaining records",
             Self::Offsets => "sync consumer offsets",
@@ -89,6 +89,33 @@ impl SwitchStep {
     }
 }
 
+/// The topics that a switch fences on its source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fencing {
+    #[default]
+    Off,
+    /// Those that an ACL can fence. The switch also waits until the writes to the others end.
+    WherePossible,
+    All,
+}
+
+impl Fencing {
+    pub fn is_on(self) -> bool {
+        self != Self::Off
+    }
+}
+
+/// Whether a switch or failover raises the destination's leader epochs above the source's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EpochRaising {
+    #[default]
+    Off,
+    /// As far as that is possible within [`RAISING_LIMIT`](crate::failover::epochs::RAISING_LIMIT).
+    BestEffort,
+    /// `--raise-epochs`: the elections may use the whole timeout of the command.
+    Requested,
+}
+
 /// The request of an operator for a switch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SwitchOptions {
@@ -96,10 +123,8 @@ pub struct SwitchOptions {
     pub names: Vec<Arc<str>>,
     /// Regular expressions that match the whole names of more topics.
     pub patterns: Vec<Arc<str>>,
-    /// The switch sets a write fence on the source.
-    pub fence: bool,
-    /// The switch raises the destination's leader epochs above the source's.
-    pub raise_epochs: bool,
+    pub fence: Fencing,
+    pub epochs: EpochRaising,
     /// Missing permissions of applications do not block the switch.
     pub ignore_rights: bool,
     /// The switch is aborted if it has not reached the step `Stop` after this time.
@@ -195,6 +220,11 @@ impl SwitchValue {
             None => Duration::ZERO,
         };
         by_clock.max(self.time())
+    }
+
+    /// True if the switch was aborted within the last `period`.
+    pub fn was_aborted_within(&self, period: Duration, now_ms: i64) -> bool {
+        self.step == SwitchStep::GivenUp && self.age(now_ms).saturating_sub(self.time()) < period
     }
 
     /// True if a command since the confirmation has chosen the source for one of the topics.

@@ -215,6 +215,10 @@ pub struct PartitionValue {
     pub fill_stage: FillStage,
 }
 
+/// The remedy for a copy that may have missed tombstones.
+pub const MIRROR_AGAIN: &str = "raise delete.retention.ms on the source if this can recur, and \
+                                mirror the topic again: docs/runbook/failed.md#mirror-a-topic-again";
+
 /// Certain and possible data loss of a copy. Offsets are the source's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DataLoss {
@@ -228,9 +232,20 @@ pub struct DataLoss {
 impl DataLoss {
     /// The message for operators about a partition of this mirror and topic.
     pub fn reason(&self, mirror: &str, topic: &str) -> Option<Reason> {
-        let reason = Reason::new(Code::RecordsMissing, self.facts("the source")?);
-        let recover = recover_command(mirror, topic);
-        Some(reason.with_remedy(format!("{recover} acknowledges this")))
+        let facts = self.facts("the source")?;
+        Some(if self.uncertain_from.is_some() {
+            Reason::new(Code::MissedDeletions, facts).with_remedy(MIRROR_AGAIN)
+        } else {
+            let recover = recover_command(mirror, topic);
+            Reason::new(Code::RecordsMissing, facts)
+                .with_remedy(format!("{recover} acknowledges this"))
+        })
+    }
+
+    /// The loss that remains if the copy keeps its records. Nothing can bring a tombstone back, so
+    /// the keys that it has deleted stay until the destination's topic is replaced.
+    pub const fn of_kept_copy(self) -> Self {
+        Self { gap: None, ..self }
     }
 
     /// True if there are no losses.

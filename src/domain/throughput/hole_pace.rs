@@ -54,9 +54,7 @@ impl Rates {
         )
     }
 
-    /// Returns the advice for the operator. `may_overlap` says that truemirror may send a request
-    /// before the previous one is replicated. It is false if the configuration requires every
-    /// request to wait for replication.
+    /// Returns the advice for the operator. `may_overlap` is `mirror.append.overlap`.
     pub const fn remedy(method: Method, may_overlap: bool) -> &'static str {
         match method {
             Method::Takeover => {
@@ -64,8 +62,9 @@ impl Rates {
                  often (commit.interval.ms)"
             }
             Method::Append | Method::ControlRecords if !may_overlap => {
-                "have the producers commit less often (commit.interval.ms), set mirror.fill.method \
-                 = \"takeover\", or remove mirror.append.acks = \"all\""
+                "have the producers commit less often (commit.interval.ms), or set \
+                 mirror.fill.method = \"takeover\". mirror.append.overlap = true is faster too, but \
+                 two leader changes during one request can then put records at the wrong offset"
             }
             Method::Append | Method::ControlRecords => {
                 "have the producers commit less often (commit.interval.ms), or set \

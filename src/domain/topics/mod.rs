@@ -7,6 +7,7 @@ pub mod cleaning;
 pub mod configs;
 pub mod desired;
 pub mod drill;
+pub mod durability;
 pub mod ending;
 pub mod fence;
 pub mod kept_copy;

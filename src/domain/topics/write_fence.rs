@@ -268,6 +268,9 @@ fn allowed(rules: &[&AclRule], operations: &[Operation]) -> BTreeSet<Arc<str>> {
 pub const NAME_PRINCIPALS: &str = "allow access only to named principals, and allow truemirror to \
                                    write to its state topic with an ACL for exactly that topic";
 
+/// How to opt out of the fence of the standby.
+pub const NO_FENCE: &str = "Set mirror.policy.fence_standby = false";
+
 /// The advice that ends each message about a fence that has been removed or may be removed by
 /// another tool.
 pub const KEEP_FENCE: &str = "If a tool manages the ACLs of that cluster, have it ignore User:* \

@@ -1,5 +1,5 @@
-//! Raises the leader epochs of destination partitions by forcing leader elections, for
-//! `stop --raise-epochs`. Each step reorders a partition's replicas and triggers a preferred leader
+//! Raises the leader epochs of destination partitions by forcing leader elections.
+//! Each step reorders a partition's replicas and triggers a preferred leader
 //! election. Many partitions are handled in one batch, and the original leaders and replica orders
 //! are restored at the end. This file does not write to the state topic; `raise` does.
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::failover::epochs::Election;
-use truemirror_domain::state_topic::values::{Origin, Raise};
+use truemirror_domain::state_topic::values::Origin;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::Topics;
 use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
@@ -18,6 +18,7 @@ use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_takeover::{Election as ElectionType, TakeoverError};
 
 use super::survey::{PartitionEpochs, connect_to_controller, leadership, replica_calls};
+use super::wanted::Wanted;
 
 /// The maximum number of entries in a request. A KRaft controller rejects a request that produces
 /// more than 10,000 metadata records.
@@ -59,6 +60,7 @@ pub(super) enum Goal {
 #[derive(Debug)]
 pub(super) struct Elections<'c> {
     pub(super) context: &'c MirrorContext,
+    pub(super) wanted: Wanted<'c>,
     pub(super) participants: Participants,
     /// The error of the last batch that failed.
     pub(super) last_error: Option<String>,
@@ -108,8 +110,8 @@ impl Elections<'_> {
                 continue;
             }
             let record = records.get(&partition.topic);
-            let is_due = record.is_some_and(|record| record.leader_epochs.raise == Raise::Due);
-            let needed = (goal == Goal::NeededEpoch && is_due).then_some(epochs.needed);
+            let is_wanted = record.is_some_and(|record| self.wanted.has(&partition.topic, record));
+            let needed = (goal == Goal::NeededEpoch && is_wanted).then_some(epochs.needed);
             if let Some(election) = epochs.copy.next(origin, needed) {
                 batch.push((partition.clone(), election));
             }

@@ -1,4 +1,4 @@
-//! Predicts what `stop --raise-epochs` would do for each partition: how far its leader epoch must
+//! Predicts what raising the leader epochs would do for each partition: how far its leader epoch must
 //! rise, what blocks that, and how many offsets a running consumer would reread if it moved to the
 //! destination now. It changes nothing, and any process can run it for a whole mirror.
 

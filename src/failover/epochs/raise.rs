@@ -1,8 +1,7 @@
-//! One attempt to raise the leader epochs of destination topics above those of the source, when
-//! `stop --raise-epochs` ends their mirroring. It stores each partition's leader and replica order
-//! in the state topic, runs the elections, restores both, and then lets the topic become writable.
-//! An error on the destination only causes a warning, because it must not keep clients from using
-//! the topic.
+//! One attempt to raise the leader epochs of destination topics above those of the source. It stores
+//! each partition's leader and replica order in the state topic, runs the elections, restores both,
+//! and then lets a stopped topic become writable. An error on the destination only causes a warning,
+//! because it must not keep clients from using the topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,14 +10,15 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use truemirror_coordinator::Unavailable;
-use truemirror_domain::failover::epochs::RAISING_LIMIT;
+
 use truemirror_domain::shard::EpochChange;
-use truemirror_domain::state_topic::values::{Origin, Raise, TopicValue};
+use truemirror_domain::state_topic::values::{Origin, TopicValue};
 use truemirror_domain::types::TopicPartition;
 use truemirror_sync::jobs::context::MirrorContext;
 
 use super::elections::{Elections, Goal, Participant, Participants};
 use super::survey::{PartitionEpochs, Survey, TopicRecords, survey};
+use super::wanted::{Wanted, is_due};
 
 /// The additional time for elections that restore the original leaders, once the epochs are raised.
 const RETURN_LIMIT: Duration = Duration::from_secs(5);
@@ -33,24 +33,29 @@ const NOT_RAISED: &str = "stopping without raising the leader epochs: restart th
 /// By topic: the leaders and replica orders that its partitions had before the elections.
 type Origins = BTreeMap<Arc<str>, Vec<Origin>>;
 
-fn is_due(record: &TopicValue) -> bool {
-    record.leader_epochs.raise == Raise::Due
-}
-
-/// Raises the epochs of the topics whose state record asks for it, and restores the partitions that
-/// an earlier attempt left with a changed replica order.
-pub(super) async fn raise_due_topics(context: &MirrorContext) -> Result<(), Unavailable> {
+/// Raises the epochs of the `wanted` topics, and restores the partitions that an earlier attempt
+/// left with a changed replica order.
+pub(super) async fn raise(
+    context: &MirrorContext,
+    wanted: Wanted<'_>,
+    limit: Duration,
+) -> Result<(), Unavailable> {
     let MirrorContext { states, mirror, .. } = context;
     let (_, mut records) = states.records_here(mirror).await?;
-    records.retain(|_, record| is_due(record) || !record.leader_epochs.origins.is_empty());
+    records.retain(|topic, record| {
+        let needs_restoring = !is_due(record) && !record.leader_epochs.origins.is_empty();
+        wanted.has(topic, record) || needs_restoring
+    });
     if records.is_empty() {
         return Ok(());
     }
 
-    let deadline = Instant::now() + RAISING_LIMIT;
+    let deadline = Instant::now() + limit;
     let mut unrestored = loop {
         match survey(context, &records).await {
-            Ok(survey) => break Box::pin(elect(context, &records, survey, deadline)).await?,
+            Ok(survey) => {
+                break Box::pin(elect(context, wanted, &records, survey, deadline)).await?;
+            }
             Err(_) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
             Err(reason) => break give_up(context, &records, &reason).await?,
         }
@@ -93,6 +98,7 @@ async fn give_up(
 /// Runs the elections. Returns the partitions whose replica order could not be restored.
 async fn elect(
     context: &MirrorContext,
+    wanted: Wanted<'_>,
     records: &TopicRecords,
     survey: Survey,
     deadline: Instant,
@@ -102,7 +108,8 @@ async fn elect(
     let mut report = RaiseReport::default();
     let mut elections = Elections {
         context,
-        participants: choose_participants(records, survey, &mut report),
+        wanted,
+        participants: choose_participants(wanted, records, survey, &mut report),
         last_error: None,
     };
 
@@ -154,6 +161,7 @@ async fn elect(
 /// Returns the partitions that need elections, or that an earlier attempt left to be restored. The
 /// other partitions go into the `report`.
 fn choose_participants(
+    wanted: Wanted<'_>,
     records: &TopicRecords,
     survey: Survey,
     report: &mut RaiseReport,
@@ -163,7 +171,8 @@ fn choose_participants(
         let Some(record) = records.get(&partition.topic) else {
             continue;
         };
-        match origin_for_elections(record, partition.partition, &epochs) {
+        let is_wanted = wanted.has(&partition.topic, record);
+        match origin_for_elections(record, is_wanted, partition.partition, &epochs) {
             Some(origin) => {
                 participants.insert(partition, Participant { origin, epochs });
             }
@@ -178,6 +187,7 @@ fn choose_participants(
 /// has no elections.
 fn origin_for_elections(
     record: &TopicValue,
+    is_wanted: bool,
     index: i32,
     epochs: &PartitionEpochs,
 ) -> Option<Origin> {
@@ -191,7 +201,7 @@ fn origin_for_elections(
         return Some(origin.clone());
     }
 
-    let rises = is_due(record) && epochs.missing_steps() > 0 && epochs.blocker().is_none();
+    let rises = is_wanted && epochs.missing_steps() > 0 && epochs.blocker().is_none();
     if !rises {
         return None;
     }
@@ -208,7 +218,7 @@ fn why_not_raised(epochs: &PartitionEpochs, last_error: Option<&str>) -> Option<
         return None;
     }
     let reason = epochs.blocker().or_else(|| last_error.map(str::to_owned));
-    Some(reason.unwrap_or_else(|| format!("the elections took longer than {RAISING_LIMIT:?}")))
+    Some(reason.unwrap_or_else(|| "the elections took too long".to_owned()))
 }
 
 fn origins_by_topic(participants: &Participants) -> Origins {
@@ -267,6 +277,7 @@ impl RaiseReport {
 #[cfg(test)]
 mod tests {
     use truemirror_domain::failover::epochs::Leadership;
+    use truemirror_domain::state_topic::values::Raise;
     use truemirror_domain::types::{BrokerId, LeaderEpoch};
 
     use super::*;
@@ -323,7 +334,7 @@ mod tests {
             record.leader_epochs.raise = raise;
             record.leader_epochs.origins = recorded.cloned().into_iter().collect();
 
-            let origin = origin_for_elections(&record, 0, &epochs);
+            let origin = origin_for_elections(&record, is_due(&record), 0, &epochs);
 
             assert_eq!(
                 origin.map(|origin| origin.leader.0),
@@ -335,7 +346,7 @@ mod tests {
 
     #[test]
     fn reports_the_most_specific_reason_for_an_epoch_that_is_still_too_low() {
-        let late = "the elections took longer than 15s";
+        let late = "the elections took too long";
         let cases = [
             (partition(8, &[1, 2]), Some("error"), None),
             (barred(partition(7, &[1, 2])), Some("error"), Some("barred")),

@@ -1,4 +1,4 @@
-//! Records the source's leader epochs in the state topic, because `stop --raise-epochs` needs them
+//! Records the source's leader epochs in the state topic, because a failover needs them
 //! even when the source is down. It sends no requests to the source, and only watches the metadata
 //! that other components fetch.
 

@@ -1,4 +1,4 @@
-//! Gathers the facts for `stop --raise-epochs`. A *survey* lists, for each mirrored partition, its
+//! Gathers the facts for raising leader epochs. A *survey* lists, for each mirrored partition, its
 //! leader epoch on the destination, the epoch it needs to be above the source's, and anything that
 //! blocks the elections that would raise it. This file only reads.
 
@@ -146,9 +146,10 @@ pub(super) async fn survey(
 
 async fn read_survey(context: &MirrorContext, records: &TopicRecords) -> Result<Survey, String> {
     let names: Vec<Arc<str>> = records.keys().cloned().collect();
+    let is_down = context.source_contact.is_down();
     let (source, destination, controller) = tokio::join!(
         timeout(
-            SOURCE_WAIT,
+            if is_down { Duration::ZERO } else { SOURCE_WAIT },
             context.source.refresh(Topics::Named(names.clone()))
         ),
         context.destination.refresh(Topics::Named(names)),
@@ -163,6 +164,14 @@ async fn read_survey(context: &MirrorContext, records: &TopicRecords) -> Result<
         destination: &destination.topics,
     };
     let mut survey = compare_epochs(context, records, topics);
+
+    // Clients may be waiting, so the controller is asked only if an election could follow.
+    let may_elect =
+        |epochs: &PartitionEpochs| epochs.missing_steps() > 0 && epochs.blocker().is_none();
+    let has_origins = |record: &TopicValue| !record.leader_epochs.origins.is_empty();
+    if !survey.values().any(may_elect) && !records.values().any(has_origins) {
+        return Ok(survey);
+    }
 
     if let Some(missing_election_permission) =
         missing_election_permission_at(context, &controller).await

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use truemirror_domain::names::abridged;
+use truemirror_domain::state_topic::switch::Fencing;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::Cluster;
@@ -46,7 +47,7 @@ impl Switcher {
 
         let context = self.context();
         let fence = async {
-            if options.fence {
+            if options.fence == Fencing::All {
                 self.fence.hand_over_forecast(topics).await
             } else {
                 self.unfenced_warning(topics, options).await

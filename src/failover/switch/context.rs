@@ -20,6 +20,7 @@ use truemirror_sync::jobs::RoundError;
 use truemirror_sync::jobs::context::MirrorContext;
 
 use super::preparations::Preparations;
+use crate::epochs::EpochRaiser;
 use crate::listing::Lister;
 use crate::write_fence::WriteFence;
 
@@ -36,6 +37,7 @@ pub struct Switcher {
     pub groups: Option<SwitchRounds>,
     pub group_filter: NameFilter,
     pub fence: WriteFence,
+    pub epochs: EpochRaiser,
     pub inspector: Arc<Inspector>,
     pub preparations: Preparations,
 }
@@ -88,8 +90,8 @@ impl Switcher {
         round.map_err(|error| event_from_sync_error("consumer offsets", error))
     }
 
-    /// Returns warnings about those of these sorted topics whose leader epochs `--raise-epochs`
-    /// could not raise.
+    /// Returns warnings about those of these sorted topics whose leader epochs the stop could not
+    /// raise.
     pub(super) fn epoch_warnings(&self, topics: &[Arc<str>]) -> Vec<String> {
         let context = self.context();
         let mut reasons = context.states.model().epochs_not_raised(&context.mirror);

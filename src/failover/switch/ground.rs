@@ -59,12 +59,12 @@ impl Switcher {
     }
 
     async fn check_fence(&self, switch: &SwitchValue) -> Result<(), Event> {
-        if !switch.options.fence {
-            return Ok(());
-        }
-
         // Setting the fence again would fight whoever has removed it, perhaps to stay on the source.
-        match self.fence.first_unfenced(&switch.topics).await {
+        match self
+            .fence
+            .first_unfenced(&switch.topics, switch.options.fence)
+            .await
+        {
             Ok(None) => Ok(()),
             Ok(Some(topic)) => Err(Event::Blocker(
                 format!(

@@ -1,6 +1,6 @@
 //! Warns about records that applications may miss after a switch even though the destination has
-//! caught up. There are three causes: gaps, tombstones that compaction removed before they were
-//! mirrored, and groups whose offsets are not synced. These warnings never block the switch.
+//! caught up. The causes are gaps, and groups whose offsets are not synced. These warnings never
+//! block the switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Switcher {
         record_warning.into_iter().chain(group_warning).collect()
     }
 
-    /// Describes the first recorded gap or missed deletion in these sorted topics that no operator
+    /// Describes the first recorded gap in these sorted topics that no operator
     /// has acknowledged.
     fn recorded_loss(&self, topics: &[Arc<str>]) -> Option<String> {
         let context = self.context();

@@ -70,7 +70,7 @@ impl SwitchJob<'_> {
     /// switch, that the write fence may still be in place. This process must not remove it: another
     /// process may have continued the switch and made the destination writable.
     fn warn_of_fence(&mut self, switch: &SwitchValue) {
-        let may_have_fence = switch.options.fence
+        let may_have_fence = switch.options.fence.is_on()
             && !matches!(switch.step, SwitchStep::Writable | SwitchStep::Restore);
         if !may_have_fence || self.warned_switch_id == switch.id {
             return;

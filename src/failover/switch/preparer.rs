@@ -68,8 +68,8 @@ impl Switcher {
             });
         });
 
-        // A switch with a fence does not wait for quiet.
-        if let Some(prepared) = prepared.filter(|_| !options.fence) {
+        // A switch with a fence counts the quiet only from the fence on.
+        if let Some(prepared) = prepared.filter(|_| !options.fence.is_on()) {
             self.watch_quiet(id, &prepared, &topics, &options).await;
         }
     }

@@ -9,6 +9,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_domain::failover::switch::Event;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::state_topic::switch::EpochRaising;
 use truemirror_domain::state_topic::switch::SwitchOptions;
 use truemirror_domain::status::JobName;
 use truemirror_readiness::{Depth, Finding, Measured, Report, SwitchVerdict};
@@ -16,6 +17,7 @@ use truemirror_readiness::{Depth, Finding, Measured, Report, SwitchVerdict};
 use super::context::{Switcher, blocker_of};
 use super::preparations::{Prepared, SyncedSettings};
 use crate::epochs::missing_election_permission;
+use crate::write_fence::{OPT_OUT, WriteFenceError};
 
 impl Switcher {
     /// Checks that nothing blocks the switch of these sorted topics now. Every topic passes this
@@ -72,13 +74,16 @@ impl Switcher {
         topics: &[Arc<str>],
         options: &SwitchOptions,
     ) -> Result<(), Event> {
-        if options.fence
-            && let Err(error) = self.fence.check(topics).await
-        {
-            return Err(Event::Blocker(chain(&error).to_string().into()));
+        match self.fence.check(topics, options.fence).await {
+            Ok(()) => {}
+            Err(WriteFenceError::Rejected(cause)) => {
+                let reason = format!("no write fence is possible. {OPT_OUT}, or fix this: {cause}");
+                return Err(Event::Blocker(reason.into()));
+            }
+            Err(error) => return Err(Event::Blocker(chain(&error).to_string().into())),
         }
 
-        if options.raise_epochs
+        if options.epochs == EpochRaising::Requested
             && let Some(missing) = Box::pin(missing_election_permission(self.context())).await
         {
             return Err(Event::Blocker(format!("--raise-epochs: {missing}").into()));
@@ -93,6 +98,9 @@ impl Switcher {
         topics: &[Arc<str>],
         options: &SwitchOptions,
     ) -> Result<Prepared, Event> {
+        // Elections take seconds in a large cluster. Now they keep no client waiting.
+        self.epochs.raise_early(topics, options).await;
+
         let mut settings = SyncedSettings::default();
 
         // While clients run, some offsets always wait for the next round. Only an error counts.
@@ -106,11 +114,12 @@ impl Switcher {
         )?;
 
         // The ACLs are synced again before the stop, and a failure is judged then.
-        let (mut warnings, _) = tokio::join!(
+        let (mut warnings, unfenced, _) = tokio::join!(
             Box::pin(self.losses(topics)),
+            self.unfenced_warning(topics, options),
             self.context().jobs.last_rounds(&[JobName::Acls])
         );
-        warnings.extend(self.unfenced_warning(topics, options).await);
+        warnings.extend(unfenced);
 
         Ok(Prepared {
             at: Instant::now(),

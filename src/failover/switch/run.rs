@@ -1,4 +1,4 @@
-//! Carries out one planned switch: prepares it, sets the write fence if requested, waits for the
+//! Carries out one planned switch: prepares it, sets the write fence, waits for the
 //! destination to catch up, syncs the final consumer offsets, stops the topics, and waits until the
 //! topics are writable and restored. Each step is written to the switch record before it takes
 //! effect, so that another process can resume. `domain::failover::switch` chooses the next task,
@@ -22,6 +22,7 @@ use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::{Command, StopOptions, SwitchRefusal};
 use truemirror_domain::state_topic::commands::PromotionCause;
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::switch::{EpochRaising, Fencing};
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_domain::status::JobName;
 use truemirror_domain::types::TopicPartition;
@@ -85,6 +86,8 @@ pub(super) struct SwitchRun<'s> {
     /// The warnings about groups, the write fence and the ACL sync. Each offset sync replaces
     /// them, because a cause can go away while the switch waits.
     last_warnings: Vec<String>,
+    /// The stop must raise leader epochs, unless a comparison shows that none can rise any further.
+    needs_elections: bool,
     listing: Option<Listing>,
 }
 
@@ -101,6 +104,7 @@ impl<'s> SwitchRun<'s> {
             switcher,
             began: (Instant::now(), switch.age(now_ms)),
             is_admitted: switch.step > SwitchStep::Check,
+            needs_elections: switch.options.epochs != EpochRaising::Off,
             switch,
             prepared: None,
             last_warnings: Vec::new(),
@@ -328,7 +332,10 @@ impl<'s> SwitchRun<'s> {
         let settings = self.prepared.as_mut();
         let settings = settings
             .map(|prepared| switcher.sync_settings(topics, options, &mut prepared.settings));
-        match tokio::join!(switcher.fence.set(topics), OptionFuture::from(settings)) {
+        match tokio::join!(
+            switcher.fence.set(topics, options.fence),
+            OptionFuture::from(settings)
+        ) {
             (Ok(()), _) => Event::Fenced,
             (Err(error), _) => Event::Blocker(chain(&error).to_string().into()),
         }
@@ -341,7 +348,7 @@ impl<'s> SwitchRun<'s> {
 
         let switcher = self.switcher;
         let topics = &self.switch.topics;
-        let is_fenced = self.switch.options.fence;
+        let is_fenced = self.switch.options.fence == Fencing::All;
         let fence_warning = is_fenced.then(|| Box::pin(switcher.fence.hand_over_warning(topics)));
         let options = &self.switch.options;
         let settings = self.prepared.as_mut();
@@ -350,16 +357,27 @@ impl<'s> SwitchRun<'s> {
 
         // Open transactions are checked here, before the end offsets are compared again. That
         // comparison then includes the markers of all transactions that have ended by now.
-        let (transactions, round, failed_jobs, settings, share_group_warning, fence_warning) = tokio::join!(
+        let (
+            transactions,
+            round,
+            failed_jobs,
+            settings,
+            share_group_warning,
+            fence_warning,
+            epochs,
+        ) = tokio::join!(
             switcher.check_transactions(topics),
             switcher.sync_offsets(topics),
             switcher.context().jobs.last_rounds(&[JobName::Acls]),
             OptionFuture::from(settings),
             Box::pin(switcher.share_group_warning(topics)),
             OptionFuture::from(fence_warning),
+            switcher.epochs.compare(topics, options),
         );
         self.last_warnings = Vec::from_iter(share_group_warning);
         self.last_warnings.extend(fence_warning.flatten());
+        self.needs_elections = epochs.is_none();
+        self.last_warnings.extend(epochs.into_iter().flatten());
 
         settings.transpose()?;
 
@@ -529,12 +547,17 @@ impl<'s> SwitchRun<'s> {
             seen_offset: None,
             dry_run: false,
             is_for_all: is_for_all(&self.switch.options.patterns),
-            raise_epochs: self.switch.options.raise_epochs,
+            raise_epochs: self.needs_elections,
         };
         let command = states.pairing(mirror).map(|pairing| Command {
             is_for_all: options.is_for_all,
             ..pairing.command(PromotionCause::Switch, None)
         });
+
+        if self.needs_elections && self.switch.options.epochs == EpochRaising::Requested {
+            let time_left = self.switch.options.timeout.saturating_sub(self.age());
+            self.switcher.epochs.allow(time_left);
+        }
 
         // The source can receive records after the comparison, so a stale one does not allow the
         // stop.
@@ -652,7 +675,7 @@ impl<'s> SwitchRun<'s> {
     /// this switch. A switch also ends here if one of its topics is started again after the stop.
     async fn abort(&mut self) -> Result<(), Interrupted> {
         let reason = self.switch.reason.clone();
-        if self.switch.options.fence {
+        if self.switch.options.fence.is_on() {
             self.lift_fence().await?;
         }
 

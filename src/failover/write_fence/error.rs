@@ -1,4 +1,4 @@
-//! The errors from setting or removing a write fence, the ACL with which `switch --fence` denies
+//! The errors from setting or removing a write fence, the ACL with which a switch denies
 //! writes on the source. The messages are written for operators.
 
 use std::sync::Arc;
@@ -6,6 +6,8 @@ use std::sync::Arc;
 use truemirror_coordinator::Unavailable;
 use truemirror_sync::access::acl_error::AclError;
 use truemirror_sync::jobs::RoundError;
+
+pub(crate) const OPT_OUT: &str = "Stop the producers and switch with --fence=false";
 
 /// Why a write fence could not be set or removed. Each message is complete, with its cause and its
 /// remedy.
@@ -24,7 +26,7 @@ pub enum WriteFenceError {
     )]
     Iam,
 
-    #[error("the write fence needs Alter on the cluster; {remedy}")]
+    #[error("the write fence needs Alter on the cluster. {OPT_OUT}, or {remedy}")]
     MissingAlter { remedy: String },
 
     #[error(
@@ -86,8 +88,8 @@ pub enum WriteFenceError {
 }
 
 impl WriteFenceError {
-    /// Why the source cannot be fenced until an administrator changes it. `None` for an error that
-    /// does not prove this, such as a request without a response.
+    /// Why no ACL can fence the source. `None` for an error that does not prove this, such as a
+    /// missing permission.
     pub(crate) fn lasting_cause(&self) -> Option<String> {
         match self {
             Self::NoAuthorizer => Some("it has no authorizer".to_owned()),
@@ -96,8 +98,9 @@ impl WriteFenceError {
                 "the fence would be the first ACL for {}, which can lock out all clients",
                 in_words(topics)
             )),
-            Self::MissingAlter { .. } | Self::Rejected(_) => Some(self.to_string()),
-            Self::EarlierStop { .. }
+            Self::MissingAlter { .. }
+            | Self::Rejected(_)
+            | Self::EarlierStop { .. }
             | Self::NotMirrored { .. }
             | Self::UnconfirmedSource { .. }
             | Self::NotRemoved { .. }
@@ -137,10 +140,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_response_proves_that_the_source_cannot_be_fenced() {
+    fn a_denied_or_failed_request_does_not_prove_that_the_source_cannot_be_fenced() {
         for (error, is_lasting) in [
             (AclError::NoAuthorizer(Side::Source), true),
-            (AclError::Round(RoundError::Failed("denied".into())), true),
+            (AclError::Round(RoundError::Failed("denied".into())), false),
             (AclError::Round(RoundError::Unreached("ACLs".into())), false),
             (AclError::Round(RoundError::Retriable("busy".into())), false),
         ] {

@@ -37,7 +37,7 @@ impl Fences {
             .into_iter()
             .filter_map(|(topic, record)| Some((topic, record.write_fences.taken?)))
             .collect();
-        let fencing_switch = last_switch.filter(|switch| switch.options.fence);
+        let fencing_switch = last_switch.filter(|switch| switch.options.fence.is_on());
 
         let mut by_topic = BTreeMap::new();
         for (topic, record) in records {
@@ -90,6 +90,7 @@ pub(super) fn will_remove_denial(record: &TopicValue) -> bool {
 #[cfg(test)]
 mod tests {
     use DesiredState::{Mirroring, Paused, Stopped};
+    use truemirror_domain::state_topic::switch::Fencing;
     use truemirror_domain::state_topic::switch::SwitchStep;
 
     use super::*;
@@ -122,7 +123,7 @@ mod tests {
             step,
             ..SwitchValue::default()
         };
-        switch.options.fence = fence;
+        switch.options.fence = if fence { Fencing::All } else { Fencing::Off };
         Some(switch)
     }
 

@@ -1,4 +1,4 @@
-//! The write fence of `switch --fence`: an ACL that denies Write on the source topics to everyone
+//! The write fence of a switch: an ACL that denies Write on the source topics to everyone
 //! except superusers. This code never touches an ACL that the mirror did not create, or that the
 //! reverse mirror has taken over (`sync/topics/prepare/hand_over.rs`).
 //!
@@ -21,6 +21,7 @@ use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::shard::FenceChange;
 use truemirror_domain::state_topic::notes::Note;
+use truemirror_domain::state_topic::switch::Fencing;
 use truemirror_domain::state_topic::values::{MirrorValue, TopicValue};
 use truemirror_domain::topics::read_only;
 use truemirror_domain::topics::write_fence::{FenceState, KEEP_FENCE};
@@ -33,6 +34,7 @@ use truemirror_sync::access::denials::Denials;
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 
+pub(crate) use self::error::OPT_OUT;
 pub use self::error::WriteFenceError;
 use self::error::in_words;
 use self::fences::{Fences, UpstreamRecords, will_remove_denial};
@@ -67,22 +69,14 @@ impl WriteFence {
         }
     }
 
-    /// Checks that truemirror can fence these topics, and can still read them afterwards. Changes
-    /// nothing.
-    pub(crate) async fn check(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
+    /// Checks that an ACL can fence each of these topics, and leave truemirror able to read them.
+    pub(crate) async fn check_support(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
         let tools = self.context.source.tools();
         if tools.has_iam() {
             return Err(WriteFenceError::Iam);
         }
 
-        let denials = self.denials();
-        let acls = denials.all_acls().await?;
-
-        if lacks(self.cluster_permissions().await?, ALTER) {
-            let remedy = tools.remedy(&["Alter"], &["--cluster"]);
-            return Err(WriteFenceError::MissingAlter { remedy });
-        }
-
+        let acls = self.denials().all_acls().await?;
         let mut without_acl = topics.to_vec();
         without_acl.retain(|topic| acls.on_topic(topic).is_empty());
         if !without_acl.is_empty() {
@@ -93,8 +87,48 @@ impl WriteFence {
                 topics: without_acl,
             });
         }
+        Ok(())
+    }
 
-        self.check_earlier_stops(topics).await
+    /// The sorted topics that get a fence, out of these.
+    async fn select(
+        &self,
+        topics: &[Arc<str>],
+        fencing: Fencing,
+    ) -> Result<Vec<Arc<str>>, WriteFenceError> {
+        let mut selected = topics.to_vec();
+        match fencing {
+            Fencing::All => {}
+            Fencing::Off => selected.clear(),
+            Fencing::WherePossible => match self.check_support(topics).await {
+                Err(WriteFenceError::NoAuthorizer | WriteFenceError::Iam) => selected.clear(),
+                Err(WriteFenceError::FirstAcl { topics: open, .. }) => {
+                    selected.retain(|topic| open.binary_search(topic).is_err());
+                }
+                support => support?,
+            },
+        }
+        Ok(selected)
+    }
+
+    /// Checks that truemirror can set the fence of these sorted topics. Changes nothing.
+    pub(crate) async fn check(
+        &self,
+        topics: &[Arc<str>],
+        fencing: Fencing,
+    ) -> Result<(), WriteFenceError> {
+        let topics = self.select(topics, fencing).await?;
+        if topics.is_empty() {
+            return Ok(());
+        }
+
+        self.check_support(&topics).await?;
+        if lacks(self.cluster_permissions().await?, ALTER) {
+            let tools = self.context.source.tools();
+            let remedy = tools.remedy(&["Alter"], &["--cluster"]);
+            return Err(WriteFenceError::MissingAlter { remedy });
+        }
+        self.check_earlier_stops(&topics).await
     }
 
     /// The bit set of operations that truemirror is authorized to perform on the source cluster.
@@ -138,13 +172,17 @@ impl WriteFence {
     /// Records a fence for each topic, creates its ACL, and returns once every source broker
     /// enforces it. If an administrator has created an identical ACL, it serves as the fence and
     /// remains theirs. Idempotent.
-    pub async fn set(&self, topics: &[Arc<str>]) -> Result<(), WriteFenceError> {
+    pub async fn set(&self, topics: &[Arc<str>], fencing: Fencing) -> Result<(), WriteFenceError> {
+        let topics = self.select(topics, fencing).await?;
+        if topics.is_empty() {
+            return Ok(());
+        }
         let _changing = self.changing.lock().await;
         let denials = self.denials();
         let existing = denials.existing().await?;
         self.check_source()?;
 
-        let mut unfenced = topics.to_vec();
+        let mut unfenced = topics.clone();
         unfenced.retain(|topic| !existing.contains(&read_only::rule(topic)));
 
         // The ID is new, because the reverse mirror may have taken over an earlier fence of the
@@ -172,11 +210,18 @@ impl WriteFence {
         Ok(())
     }
 
-    /// The first of these topics on which no ACL denies Write to all users.
+    /// The first of these topics that should have a fence, and on which no ACL denies Write to all
+    /// users.
     pub(crate) async fn first_unfenced(
         &self,
         topics: &[Arc<str>],
+        fencing: Fencing,
     ) -> Result<Option<Arc<str>>, WriteFenceError> {
+        let topics = self.select(topics, fencing).await?;
+        if topics.is_empty() {
+            return Ok(None);
+        }
+
         let existing = self.denials().existing().await?;
         let is_unfenced = |topic: &&Arc<str>| !existing.contains(&read_only::rule(topic));
         Ok(topics.iter().find(is_unfenced).cloned())

@@ -1,6 +1,6 @@
-//! Applies `mirror.policy.on_gap` when the source has removed data before it was mirrored: either
-//! the records of a gap, or tombstones that compaction has dropped while the mirror lagged. The
-//! partition then fails, or records the loss and continues.
+//! Handles data that the source has removed before it was mirrored. For the records of a gap,
+//! `mirror.policy.on_gap` decides whether the partition fails. Tombstones that compaction has
+//! dropped while the mirror lagged are recorded as a loss, which blocks a switch.
 
 use std::time::Duration;
 
@@ -105,7 +105,7 @@ impl Partition {
         self.record_loss(self.recorded.data_loss().with_gap(from, start), effects);
     }
 
-    /// Applies the policy if `lag` is longer than the source keeps tombstones
+    /// Records a loss if `lag` is longer than the source keeps tombstones
     /// (`delete.retention.ms`). The destination may then have missed some, and still have records
     /// that the source has deleted.
     pub(crate) fn check_missed_deletions(
@@ -122,18 +122,6 @@ impl Partition {
         let behind = whole_seconds(lag);
         let kept = whole_seconds(kept);
         let from = self.machine.acknowledged_end();
-        if cx.parts.config.policy.on_gap == OnGap::Fail {
-            let reason = Reason::new(
-                Code::MissedDeletions,
-                format!(
-                    "the copy lagged by {behind} at offset {from}, but the source keeps \
-                     deletions for only {kept} (delete.retention.ms): some may have been missed"
-                ),
-            )
-            .with_remedy(format!("to go on, set mirror.policy.on_gap = \"fill\", then run {}, or mirror the topic again", self.recover_command(cx)));
-            return self.fail("uncertain", reason, Cause::Permanent, cx, effects);
-        }
-
         let recorded_loss = self.recorded.data_loss();
         if recorded_loss.uncertain_from.is_none() {
             warn!(
@@ -145,7 +133,8 @@ impl Partition {
                 %kept,
                 "mirroring lagged for longer than the source keeps tombstones \
                  (delete.retention.ms): some may have been missed, and the destination may still \
-                 have records that the source deleted; truemirror recover acknowledges this"
+                 have records that the source deleted; a switch is blocked until the topic is \
+                 mirrored again"
             );
             self.record_loss(
                 DataLoss {

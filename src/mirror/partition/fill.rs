@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::warn;
-use truemirror_config::Acks;
+
 use truemirror_domain::fill::{
     FillConditions, FillRange, FillStage, FillStrategy, Kind, Method, choose,
 };
@@ -142,7 +142,7 @@ impl Partition {
         let rates = self.hole_pace.behind(holes, lag_records)?;
 
         let config = &cx.parts.config;
-        let remedy = Rates::remedy(config.fill.method, config.append.acks == Acks::Leader);
+        let remedy = Rates::remedy(config.fill.method, config.append.overlap);
         Some(Reason::new(Code::SlowTransactions, rates.found()).with_remedy(remedy))
     }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::info;
-use truemirror_config::Acks;
 use truemirror_domain::append::FillResponse;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::throughput::overlap::{MAX_PAUSE, OverlapChoice, Setback};
@@ -79,7 +78,7 @@ impl Partition {
         let is_plain_copy = self.fill_stage() == FillStage::None
             && !self.recorded.is_new()
             && self.undecided().is_none();
-        cx.parts.config.append.acks == Acks::Leader && is_plain_copy && has_followers()
+        cx.parts.config.append.overlap && is_plain_copy && has_followers()
     }
 
     /// Call this for each overlapped request. Returns its leader epoch and the latest time to send
@@ -123,7 +122,7 @@ impl Partition {
             topic = %self.name.topic,
             partition = self.name.partition,
             "appends overlap with replication while the partition is behind; \
-             mirror.append.acks = \"all\" turns this off"
+             mirror.append.overlap = false turns this off"
         );
     }
 }

@@ -27,7 +27,7 @@ const OVERDUE: Duration = Duration::from_secs(5);
 /// How long after the source the destination deletes the same records.
 fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
     let groups = &cx.parts.config.groups;
-    if !groups.sync || groups.max_wait.is_zero() {
+    if !groups.sync || groups.wait_limit().is_zero() {
         return Duration::ZERO;
     }
 
@@ -39,7 +39,7 @@ fn trim_delay(topic: &Arc<str>, cx: &Context) -> Duration {
     // state topic in its first sync round, which is early enough to extend the shorter delay of its
     // topic.
     if cx.parts.states.model().has_synced_offsets(&cx.name, topic) {
-        two_rounds.saturating_add(groups.max_wait)
+        two_rounds.saturating_add(groups.wait_limit())
     } else {
         two_rounds
     }

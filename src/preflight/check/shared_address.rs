@@ -102,7 +102,7 @@ async fn unmet_permissions(clusters: &MirrorClusters<'_>) -> Vec<UnmetRequiremen
             "fence consumers or raise leader epochs",
         ),
     ] {
-        match on_cluster(connected, When::SharedAddress).await {
+        match on_cluster(connected, When::SameNames).await {
             Ok(None) => {}
             Ok(Some(missing)) => {
                 let found = format!(

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use truemirror_config::Acks;
 use truemirror_domain::fill::HOLE_TIME;
 use truemirror_domain::throughput::hole_pace::Rates;
 use truemirror_domain::types::TopicPartition;
@@ -57,7 +56,7 @@ pub(super) async fn check(
             let rates = rates.per_transaction(sample.missing, sample.holes).found();
             let found = format!("{}, partition {}: {rates}", name.topic, name.partition);
             let found = RowCause::FastTransactions.at_topic(&name.topic, found);
-            let remedy = Rates::remedy(clusters.mirror.fill.method, may_overlap(clusters));
+            let remedy = Rates::remedy(clusters.mirror.fill.method, clusters.mirror.append.overlap);
             report.warn("transactions", &clusters.mirror.name, found, remedy);
         }
     }
@@ -109,10 +108,6 @@ async fn watch_growth(clusters: &MirrorClusters<'_>, topics: &[Arc<str>]) -> Opt
     })
 }
 
-fn may_overlap(clusters: &MirrorClusters<'_>) -> bool {
-    clusters.mirror.append.acks == Acks::Leader
-}
-
 /// Estimates the time to fill one hole, which takes two requests to the leader. Unless appends wait
 /// only for the leader, each also waits for a round trip to the followers, estimated from the
 /// slowest broker.
@@ -129,6 +124,6 @@ async fn hole_time(clusters: &MirrorClusters<'_>) -> Option<Duration> {
         slowest = slowest.max(fastest);
     }
 
-    let waits_for_followers = brokers.len() > 1 && !may_overlap(clusters);
+    let waits_for_followers = brokers.len() > 1 && !clusters.mirror.append.overlap;
     Some((2 * slowest + HOLE_TIME) * if waits_for_followers { 2 } else { 1 })
 }

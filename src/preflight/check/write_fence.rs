@@ -19,7 +19,7 @@ pub(super) async fn check(
 ) {
     let destination = clusters.destination;
     let mirror = clusters.mirror;
-    if mirror.policy.fence_standby {
+    if mirror.policy.fence_standby && !destination.tools.has_iam() {
         match on_cluster(destination, When::Acls).await {
             Ok(None) => {}
             Ok(Some(missing)) => {
@@ -30,7 +30,7 @@ pub(super) async fn check(
                     destination.name()
                 );
                 let remedy = missing.grant.or("set mirror.policy.fence_standby = false");
-                report.warn(CHECK, &mirror.name, found, remedy);
+                report.fail(CHECK, &mirror.name, found, remedy);
             }
             Err(error) => report.warn(CHECK, &mirror.name, error.found, error.remedy),
         }

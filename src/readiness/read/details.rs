@@ -100,7 +100,7 @@ impl<'r> DetailReader<'r> {
         }
 
         let survey = self.read_topics(&mut details).await;
-        let configs = BySide::from_fn(|side| wanted_configs(facts, &survey, side));
+        let configs = BySide::from_fn(|side| wanted_configs(facts, side));
         (
             (),
             details.configs,

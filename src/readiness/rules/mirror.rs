@@ -36,7 +36,7 @@ use super::sites::pair::pair_findings;
 use super::sites::processes::{older_process, process_findings, processes};
 use super::standby::comparison::{compare_clusters, log_differences};
 use super::standby::differences::difference_findings;
-use super::standby::durability::durability_findings;
+use super::standby::durability::fewer_replicas;
 use super::standby::foreign_writes::foreign_write_findings;
 use super::standby::standby_start::standby_start_findings;
 use super::topics::TopicSurvey;
@@ -269,7 +269,7 @@ fn add_topic_findings(
     findings.extend(size_limit_findings(facts, unchecked));
     findings.extend(suspended_limit_findings(facts, unchecked));
     findings.extend(config_mismatch_findings(facts));
-    findings.extend(durability_findings(facts, moving, unchecked));
+    findings.extend(fewer_replicas(facts, moving));
     findings.extend(standby_start);
     findings.extend(selected_only_there(facts, moving));
     findings.extend(left_group_findings(facts, unchecked));

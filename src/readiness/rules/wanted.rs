@@ -20,7 +20,7 @@ use super::moves::late_records::reverse_mirrors;
 use super::moves::rescue_topics::{RescuedTopics, open_rescue_topics};
 use super::moves::size_limits::raised_limits;
 use super::standby::comparison::log_differences;
-use super::standby::durability::durability_configs;
+
 use super::standby::standby_start::{missing_first_offsets, standby_start_findings};
 use super::topics::TopicSurvey;
 use super::topics::late_start::late_starts;
@@ -122,23 +122,13 @@ fn compared_logs(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> TopicNames {
     survey.moving.iter().filter(may_differ).cloned().collect()
 }
 
-pub(crate) fn wanted_configs(
-    facts: &MirrorFacts<'_>,
-    survey: &TopicSurvey,
-    side: Side,
-) -> Vec<TopicConfig> {
-    let mut configs = durability_configs(facts, &survey.moving);
-    configs.extend(
-        raised_limits(facts, side)
-            .into_keys()
-            .map(|topic| (topic, RETENTION_BYTES)),
-    );
-    configs.extend(
-        suspended_limits(facts, side)
-            .into_keys()
-            .map(|topic| (topic, RETENTION_MS)),
-    );
-    configs
+pub(crate) fn wanted_configs(facts: &MirrorFacts<'_>, side: Side) -> Vec<TopicConfig> {
+    let raised = raised_limits(facts, side).into_keys();
+    let suspended = suspended_limits(facts, side).into_keys();
+    raised
+        .map(|topic| (topic, RETENTION_BYTES))
+        .chain(suspended.map(|topic| (topic, RETENTION_MS)))
+        .collect()
 }
 
 /// The topics that a remedy would suggest deleting, provided that the other cluster has all their

@@ -43,9 +43,9 @@ pub(super) fn repair_without_pair(destination: &Detected) -> Repair {
     }
 }
 
-/// True if the configuration gets a write fence. That is an ACL, so it needs an authorizer. In a
+/// True if the standby gets a write fence. That is an ACL, so it needs an authorizer. In a
 /// pair, either cluster can be the standby, so one authorizer is enough.
-pub(super) fn has_write_fence(draft: &Draft, destination: &Detected) -> bool {
+fn has_write_fence(draft: &Draft, destination: &Detected) -> bool {
     if draft.settings.is_pair {
         return draft.source.has_acls() || destination.has_acls();
     }

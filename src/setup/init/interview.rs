@@ -5,7 +5,7 @@
 use truemirror_config::CONFIG_EXCLUDE;
 use truemirror_config::is_topic_name;
 use truemirror_domain::topics::tiering::TIERING_PATTERNS;
-use truemirror_terminal::selection::{Selection, literal, topic_list};
+use truemirror_terminal::selection::{Selection, topic_list};
 use truemirror_terminal::stdin::StdinError;
 
 use super::arguments::{InitArgs, Servers};
@@ -254,31 +254,18 @@ fn choose_topics(
         return Ok(mirror.topics.clone());
     }
 
-    // A migration takes weeks, and must not leave behind a topic that is created meanwhile. And an
-    // authorizer may hide topics until truemirror has its grants, so a list could be incomplete.
-    let names: Vec<&str> = user_topics(&source.metadata).into_keys().collect();
-    let may_be_incomplete = source.may_have_authorizer() && !names.is_empty();
-    let includes_future_topics = mirror.settings.is_migration || may_be_incomplete;
-
-    let all_topics = || names.iter().map(|name| literal(name)).collect();
+    // A list of today's topics would leave out each new one, and those that an authorizer hides.
     let Some(prompt) = prompt else {
-        return if includes_future_topics {
-            Ok(vec![ALL_TOPICS.to_owned()])
-        } else if names.is_empty() {
-            Err(InitError::NoTopics)
-        } else {
-            Ok(all_topics())
-        };
+        return Ok(vec![ALL_TOPICS.to_owned()]);
     };
 
-    let listed = (!names.is_empty() && !may_be_incomplete).then(|| format!("all {}", names.len()));
-    let default = if includes_future_topics {
-        Some(ALL_TOPICS)
-    } else {
-        listed.as_deref()
-    };
+    let names: Vec<&str> = user_topics(&source.metadata).into_keys().collect();
     if !names.is_empty() {
-        let visible = if may_be_incomplete { " visible" } else { "" };
+        let visible = if source.may_have_authorizer() {
+            " visible"
+        } else {
+            ""
+        };
         prompt.show(&format!(
             "  topics{visible} on {}: {}",
             source.name,
@@ -289,11 +276,8 @@ fn choose_topics(
 
     let chosen = prompt.read(
         "Topics to mirror: names or regular expressions, separated by commas",
-        default,
+        Some(ALL_TOPICS),
         |answer| {
-            if Some(answer) == listed.as_deref() {
-                return Ok(all_topics());
-            }
             let list = topic_list(answer).map_err(|error| error.to_string())?;
             Ok(Selection::of(&[list]).included())
         },

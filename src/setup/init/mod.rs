@@ -93,12 +93,6 @@ pub enum InitError {
         /// Its id.
         id: Arc<str>,
     },
-    /// No topics were specified, and none are visible on the source.
-    #[error(
-        "no topics are visible on the active cluster: specify them with --topics, or include all \
-         with --topics '.*'"
-    )]
-    NoTopics,
     /// The inputs do not make a valid configuration.
     #[error("{0}")]
     Config(#[from] ConfigErrors),

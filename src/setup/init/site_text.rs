@@ -27,11 +27,8 @@ hide_records = true   # keeps record keys and values out of logs, error messages
 pub(super) fn one_way_tables(draft: &Draft, destination: &Detected) -> String {
     let fence = decisions::write_fence(draft, destination);
     let Repair { policy, effect } = decisions::repair_without_pair(destination);
-    let mut text = format!("\n[mirror.policy]\n# {fence}\n");
-    if decisions::has_write_fence(draft, destination) {
-        text.push_str("fence_standby = true\n");
-    }
-    text.push_str(&format!("# {effect}\non_divergence = \"{policy}\"\n"));
+    let mut text =
+        format!("\n[mirror.policy]\n# {fence}\n# {effect}\non_divergence = \"{policy}\"\n");
     text.push_str(&keep_deleted_lines(draft));
     if destination.takeover.is_some() {
         text.push_str(&format!("\n[mirror.fill]\n{FILL_METHOD}\n"));
@@ -62,14 +59,12 @@ pub(super) fn pair_tables(draft: &Draft, standby: &Detected) -> String {
         r#"
 [mirror.policy]
 # {fence}
-fence_standby = {has_fence}
 {keep_deleted}
 # Both sites use this file. At {name}, source and destination are swapped. A [site] section overrides the settings above.
 # After a failover, truemirror repairs the standby automatically. With on_divergence = "fail", it removes no records.
 {standby_table}
 {active_table}{reverse_mirror}"#,
         fence = decisions::write_fence(draft, standby),
-        has_fence = decisions::has_write_fence(draft, standby),
         keep_deleted = keep_deleted_lines(draft),
         name = active.name,
         standby_table = site_table(standby),

@@ -107,7 +107,6 @@ name = {name}   # in metrics, and for --mirror
 [mirror.source.security]
 {from_keys}
 [mirror.topics]
-on_unselected = "keep"   # if include no longer matches a topic, mirroring ends and the mirrored topic stays read-only
 {topic_keys}# {new_topics}
 # Each entry is a regular expression that must match the whole topic name. ".*" includes all topics, including future ones.
 include = [
@@ -326,7 +325,6 @@ mod tests {
             assert_eq!(mirror.topics.filter.matches(name), wanted, "{name}");
         }
         for line in [
-            "on_unselected = \"keep\"",
             "  'orders\\.eu',   # 3 partitions\n",
             "  \"pay.*|x\",   # 2 partitions\n",
             "# Not included: __audit, orders-eu\n",

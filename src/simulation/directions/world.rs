@@ -295,7 +295,7 @@ impl World {
             now_ms,
             is_for_all: cause != PromotionCause::Release,
             generation: snapshot.next_generation(now_ms),
-            has_shared_address: false,
+
             snapshot,
         }
     }

@@ -25,6 +25,7 @@ use truemirror_preflight::survey;
 use truemirror_readiness::Depth;
 
 use crate::chance::{below, chance, one_of};
+use crate::insisting::switch_to_abort;
 use crate::kafka::Kafka;
 use crate::network;
 
@@ -33,10 +34,12 @@ pub(super) const STATE_PARTITIONS: i32 = 2;
 /// The name of the configuration file in messages.
 const FILE: &str = "journey.toml";
 
-/// Each deployment picks one of these as its `[mirror.groups]` settings. They all lower `max_wait`:
-/// with its default, the simulation would spend more than a minute each time that it waits for both
-/// clusters to have equal log start offsets.
-const GROUP_KEYS: [&str; 4] = [
+/// Each deployment picks one of these as its `[mirror.groups]` settings. Half of them have none.
+const GROUP_KEYS: [&str; 8] = [
+    "",
+    "",
+    "",
+    "",
     r#"interval = "2s", max_wait = "0s""#,
     r#"interval = "2s", max_wait = "5s""#,
     r#"interval = "2s", max_wait = "20s""#,
@@ -225,7 +228,6 @@ impl Deployment {
             metadata_refresh_interval = "{refresh_interval}"
             source.bootstrap_servers = {source:?}
             topics.include = ["{include}"]
-            topics.on_unselected = "keep"
             groups = {{ {groups} }}
             quotas.sync = {syncs_quotas}
             {acls}
@@ -273,6 +275,11 @@ impl Deployment {
         } else {
             Contact::Full
         }
+    }
+
+    /// Without `max_wait`, the log start offsets follow only after a quarter of an hour.
+    pub(super) fn follows_starts_soon(&self) -> bool {
+        self.groups.contains("max_wait")
     }
 
     pub(super) fn settings(&self) -> Settings {
@@ -394,9 +401,15 @@ impl Deployment {
         );
 
         async move {
-            let command = CommandLine::read(line.split(' ')).unwrap().command;
-            let name = line.split(' ').nth(1).unwrap();
-            let result = terminal.run(call(command, name)).await;
+            let mut result = terminal.run(run_line(&line)).await;
+            if let Err(refusal) = &result
+                && let Some(switch) = switch_to_abort(&line, &refusal.to_string())
+            {
+                let switch = format!("truemirror {switch}");
+                let aborted = Terminal::default().run(run_line(&switch)).await;
+                info!(switch, ?aborted, "the operator insists on a failover");
+                result = terminal.run(run_line(&line)).await;
+            }
 
             let output = terminal.text(Output::Stdout);
             let errors = terminal.text(Output::Stderr);
@@ -422,6 +435,11 @@ impl Deployment {
             }
         }
     }
+}
+
+async fn run_line(line: &str) -> Result<u8, OperateError> {
+    let command = CommandLine::read(line.split(' ')).unwrap().command;
+    call(command, line.split(' ').nth(1).unwrap()).await
 }
 
 /// The result and the output of a finished command.

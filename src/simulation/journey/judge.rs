@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use tracing::info;
 use truemirror_cli::exit::INCOMPLETE;
 use truemirror_cli::operate::OperateError;
+use truemirror_domain::types::{LeaderEpoch, TopicPartition};
 
 use super::deployment::{Contact, Deployment, Outcome};
 use super::statements::{self, Remedy, StatedLoss};
@@ -41,6 +42,7 @@ pub(super) struct Judge<'w> {
 pub(super) struct Before {
     records: Snapshot,
     contact: Contact,
+    source_epochs: Vec<(TopicPartition, LeaderEpoch)>,
     /// The length of the simulation's event log, to find the faults that are injected later.
     story_length: usize,
 }
@@ -83,6 +85,7 @@ impl Judge<'_> {
     /// Runs `status` and checks the data loss that it states. Returns the remedies that it advises.
     async fn hear_status(&self, readiness: &mut Readiness) -> BTreeSet<Remedy> {
         let before = self.before();
+        let source_id = self.mirror.borrow().source.state().next_producer_id;
         let status = self.status().await;
         let from_process = statements::verdicts(&status);
         let (command, verdicts) = match from_process {
@@ -103,6 +106,7 @@ impl Judge<'_> {
 
             if statements::is_ready_in_status(&status, verdict) {
                 readiness.said_by.push("status");
+                self.judge_producer_ids(verdict, source_id);
             }
         }
         statements::remedies_in_status(&verdicts)
@@ -184,6 +188,9 @@ impl Judge<'_> {
         let report = statements::report_of_stop(stop);
         let is_incomplete = matches!(stop.result, Ok(INCOMPLETE));
         self.judge_writable(&statements::left_read_only(stop));
+        if !report.is_repeated {
+            self.judge_epochs(&before, stop);
+        }
 
         let is_calm = !self.world.is_disturbed_since(before.story_length);
         let has_answered = is_calm && self.has_lasted(before.contact, Contact::Full);
@@ -203,7 +210,7 @@ impl Judge<'_> {
 
         let mut left = truth.certain.iter();
         let lacks_decided = left.any(|record| at_start.is_readable(record));
-        if !is_incomplete && lacks_decided && has_answered && !report.names_halted_copy {
+        if !is_incomplete && lacks_decided && has_answered {
             let lacking = lacking_in_words(&truth);
             self.object(&format!(
                 "stop --wait exits with 0 at a living source, and {lacking}"
@@ -232,6 +239,67 @@ impl Judge<'_> {
         });
         if let Some(topic) = denied {
             self.object(&format!("stop --wait has ended, and {topic} denies writes"));
+        }
+    }
+
+    /// Objects if a consumer that keeps running would not notice the move, and nothing has warned.
+    fn judge_epochs(&self, before: &Before, stop: &Outcome) {
+        let has_warned = stop.errors.contains("were not raised");
+        if has_warned || self.world.is_disturbed_since(before.story_length) {
+            return;
+        }
+
+        let destination = self.mirror.borrow().destination.clone();
+        for (name, source_epoch) in &before.source_epochs {
+            let mut state = destination.state();
+            let copy = state.partition(&name.topic, name.partition);
+            if copy.is_ok_and(|copy| copy.epoch <= *source_epoch) {
+                self.object(&format!(
+                    "the leader epoch of {name} is not above the source's"
+                ));
+            }
+        }
+    }
+
+    /// The leader epochs of the reachable source, in the partitions that are being mirrored.
+    fn source_epochs(&self) -> Vec<(TopicPartition, LeaderEpoch)> {
+        let mirror = self.mirror.borrow();
+        if !self.duty.prefix.is_empty()
+            || mirror.has_stopped_topics
+            || mirror.contact() != Contact::Full
+        {
+            return Vec::new();
+        }
+
+        let (mut source, copy) = (mirror.source.state(), mirror.destination.state());
+        let mut names = self.world.applications.borrow().partitions();
+        names.retain(|name| {
+            let configs = copy.topics.get(&name.topic).map(|topic| &topic.configs);
+            let is_held = configs
+                .is_some_and(|configs| configs.get("retention.ms").is_some_and(|ms| ms == "-1"));
+            is_held && self.duty.has_topic(&name.topic)
+        });
+        let epochs = names.into_iter().filter_map(|name| {
+            let epoch = source.partition(&name.topic, name.partition).ok()?.epoch;
+            Some((name, epoch))
+        });
+        epochs.collect()
+    }
+
+    /// Objects if `status` has no note although the standby could hand out an ID of the source.
+    /// Another mirror can advance the source by any amount between two comparisons.
+    fn judge_producer_ids(&self, verdict: &Value, source_id: i64) {
+        let mirror = self.mirror.borrow();
+        let is_compared = verdict["read_age_seconds"].get("groups").is_some()
+            && verdict["source"]["answers"] == true
+            && verdict["destination"]["active_topics"] == 0;
+        if is_compared
+            && !self.world.has_further_mirrors()
+            && self.duty.prefix.is_empty()
+            && !statements::has_finding(verdict, "producer-ids-unproved")
+            && mirror.destination.state().next_producer_id <= source_id
+        {
+            self.object("status has no note, and the producer IDs are not apart");
         }
     }
 
@@ -320,6 +388,7 @@ impl Judge<'_> {
     pub(super) fn before(&self) -> Before {
         Before {
             records: self.snapshot(),
+            source_epochs: self.source_epochs(),
             contact: self.mirror.borrow().contact(),
             story_length: self.world.story.len(),
         }

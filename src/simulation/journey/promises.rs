@@ -20,6 +20,7 @@ pub(super) struct MirroredClusters<'a> {
     pub(super) source: Kafka,
     pub(super) copy: Kafka,
     pub(super) applications: &'a Applications,
+    pub(super) follows_starts_soon: bool,
 }
 
 impl MirroredClusters<'_> {
@@ -184,6 +185,7 @@ impl MirroredClusters<'_> {
         copy: &Log,
     ) -> Result<(), String> {
         if copy.start() >= source.start()
+            || !self.follows_starts_soon
             || self.applications.has_found_start(partition, source.start())
         {
             return Ok(());

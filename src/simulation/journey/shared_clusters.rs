@@ -100,6 +100,10 @@ impl SharedClusters {
         }
     }
 
+    pub(super) fn has_pair(&self) -> bool {
+        !self.pair.is_empty()
+    }
+
     /// Lets the bystander work, and starts its processes.
     pub(super) fn work(&mut self) {
         self.bystander.work();
@@ -161,7 +165,7 @@ fn own_pair(production: &Kafka, standby: &Kafka) -> [Deployment; 2] {
         let mut mirror = Deployment::new(source, destination, settings, port);
         mirror.team = Some(PAYROLL);
         mirror.acls = Some(APPLICATION_ACLS);
-        mirror.keys = "policy.fence_standby = true".to_owned();
+
         mirror.first_active = Some(production.bootstrap_servers().remove(0));
         mirror.is_installed = true;
         mirror

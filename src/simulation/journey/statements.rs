@@ -11,6 +11,7 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::deployment::Outcome;
+use crate::kafka::Kafka;
 
 /// The flags of a stop whose result [`report_of_stop`] reads.
 pub(super) const WAITING_STOP: &str = "--all --yes --json";
@@ -119,18 +120,14 @@ pub(super) struct StopReport {
     /// The topics had already moved, so the report is about the command that moved them.
     pub(super) is_repeated: bool,
     pub(super) loss: StatedLoss,
-    /// The command has named a PAUSED or FAILED partition.
-    pub(super) names_halted_copy: bool,
 }
 
 pub(super) fn report_of_stop(stop: &Outcome) -> StopReport {
     let result: Value = serde_json::from_str(&stop.output).unwrap();
-    let mut partitions = result["partitions"].as_array().unwrap().iter();
     StopReport {
         source_answered: result["source_answered"].as_bool(),
         is_repeated: stop.errors.contains("so there is nothing to do"),
         loss: loss_in_json(&result["loss"]),
-        names_halted_copy: partitions.any(|partition| partition["ending"] == "paused-or-failed"),
     }
 }
 
@@ -173,8 +170,9 @@ pub(super) struct Backlog<'t> {
 }
 
 /// Returns the offsets that groups must reach first, if a switch was rejected because the
-/// destination is missing a topic's oldest records.
-pub(super) fn backlogs(switch: &Outcome) -> Vec<Backlog<'_>> {
+/// destination is missing a topic's oldest records. A repeated switch can also print such a finding
+/// for the way back, so only the commands for the `source` count.
+pub(super) fn backlogs<'t>(switch: &'t Outcome, source: &Kafka) -> Vec<Backlog<'t>> {
     if !switch
         .errors
         .contains("until its groups have consumed these records")
@@ -183,7 +181,8 @@ pub(super) fn backlogs(switch: &Outcome) -> Vec<Backlog<'_>> {
     }
 
     let backlogs = switch.errors.lines().filter_map(|line| {
-        let (_, flags) = line.split_once("--reset-offsets ")?;
+        let (server, flags) = line.split_once("--reset-offsets ")?;
+        server.contains(&source.address()).then_some(())?;
         let words: Vec<&str> = flags.split(' ').collect();
         let ["--group", group, "--topic", partition, "--to-offset", end] = *words.get(..6)? else {
             return None;

@@ -76,6 +76,11 @@ pub(super) struct World {
 }
 
 impl World {
+    /// True if a mirror outside the pair under test may use up producer IDs on its clusters.
+    pub(super) fn has_further_mirrors(&self) -> bool {
+        self.clusters.len() > 2 || self.neighbour.is_some() || self.shared.borrow().has_pair()
+    }
+
     /// Creates a world with random settings. Except for `WaysBack`, there are exactly two clusters,
     /// and their two mirrors are configured as each other's opposite direction.
     pub(super) fn new(story: Story, kind: Kind, seed: u64) -> Self {

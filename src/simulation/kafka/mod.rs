@@ -132,9 +132,12 @@ pub(crate) struct State {
     pub(crate) acls: BTreeSet<AclRule>,
     /// ACLs that the controller has, but that the brokers do not list yet.
     pub(crate) unshown_acls: BTreeSet<AclRule>,
-    /// The next producer ID, if they are handed out in order, as Kafka does. Otherwise they are
-    /// random.
-    pub(crate) next_producer_id: Option<i64>,
+    /// The cluster says that truemirror lacks Alter on it.
+    pub(crate) alter_denied: bool,
+    pub(crate) next_producer_id: i64,
+    /// How far the next producer ID advances with each request. Above 1, producers that are not
+    /// simulated take the IDs in between.
+    pub(crate) producer_id_step: i64,
     /// The number of filters in all DeleteAcls requests. Each costs a scan of all ACLs.
     pub(crate) deletion_filters: usize,
     /// The applications use this cluster, so no mirror may append to their topics.
@@ -192,6 +195,8 @@ impl Kafka {
             defaults: defaults::of_kafka(),
             cluster_id: name.to_owned(),
             coordinator: 1,
+            next_producer_id: 1_000_000,
+            producer_id_step: 100,
             brokers: (1..=brokers)
                 .map(|id| (id, watch::Sender::new(true)))
                 .collect(),

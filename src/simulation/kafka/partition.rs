@@ -29,7 +29,7 @@ pub(crate) struct Partition {
     /// The logs of the other real brokers since the election of the guest.
     other_logs: BTreeMap<i32, Log>,
     pub(crate) leader: i32,
-    pub(super) epoch: LeaderEpoch,
+    pub(crate) epoch: LeaderEpoch,
     /// The replicas on real brokers.
     pub(super) real: Vec<i32>,
     pub(crate) replicas: Vec<i32>,

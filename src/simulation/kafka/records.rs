@@ -20,7 +20,7 @@ use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_domain::types::{
     BrokerId, Codec, LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition,
 };
-use truemirror_host::random::random;
+
 use truemirror_wire::api::fetch::*;
 use truemirror_wire::api::list_offsets::*;
 use truemirror_wire::api::produce::{
@@ -587,11 +587,11 @@ impl State {
     }
 
     pub(super) fn init_producer_id(&mut self, _: InitProducerIdRequest) -> InitProducerIdResponse {
-        let counted = self.next_producer_id;
-        self.next_producer_id = counted.map(|id| id + 1);
+        let producer_id = ProducerId(self.next_producer_id);
+        self.next_producer_id += self.producer_id_step;
 
         InitProducerIdResponse {
-            producer_id: ProducerId(counted.unwrap_or_else(|| random::<u32>().into())),
+            producer_id,
             producer_epoch: ProducerEpoch(0),
             ..InitProducerIdResponse::default()
         }

@@ -42,6 +42,7 @@ const BROKER_RESOURCE: i8 = 4;
 /// The bits of these `AclOperation`s.
 const WRITE: i32 = 1 << 4;
 const CREATE: i32 = 1 << 5;
+const ALTER: i32 = 1 << 7;
 
 /// The brokers list this setting if it is set, but never show its value.
 const OPEN_BY_DEFAULT: &str = "allow.everyone.if.no.acl.found";
@@ -240,11 +241,13 @@ impl State {
                 .with_is_fenced(is_fenced)
         });
 
-        let operations = if self.create_denied.is_empty() {
-            ALL_OPERATIONS
-        } else {
-            ALL_OPERATIONS & !CREATE
-        };
+        let mut operations = ALL_OPERATIONS;
+        if !self.create_denied.is_empty() {
+            operations &= !CREATE;
+        }
+        if self.alter_denied {
+            operations &= !ALTER;
+        }
         DescribeClusterResponse::default()
             .with_cluster_id(text(&self.cluster_id))
             .with_controller_id(self.coordinator.into())

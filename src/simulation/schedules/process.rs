@@ -100,6 +100,7 @@ impl Process {
         let count = 1 + i32::try_from(source.state().neighbours().count()).unwrap();
         let (mut parts, channels) = parts(clusters, count, handle, group.clone(), metrics);
         parts.fetch_sessions = fetch_sessions;
+        parts.config.append.overlap = true;
         if let Some(threshold) = threshold {
             parts.config.fill.threshold = threshold;
         }

@@ -32,7 +32,7 @@ fn the_quiet_of_a_switch_passes_while_the_operator_confirms() {
             start_pair(stage).await;
 
             let confirmed_at = Cell::new(Instant::now());
-            let printed = confirm_after(stage, SWITCH, async || {
+            let printed = confirm_after(stage, &format!("{SWITCH} --fence=false"), async || {
                 produce(&stage.east, "orders", 5);
                 sleep(Duration::from_secs(quiet_seconds)).await;
                 commit_for_billing(&stage.east, 105);
@@ -165,6 +165,7 @@ fn a_topic_that_is_deleted_at_the_prompt_does_not_make_the_switch_incomplete() {
 fn the_limit_of_a_failover_applies_to_the_loss_at_the_confirmation() {
     play(async |stage| {
         start_pair(stage).await;
+        stage.abort_a_switch(WEST).await;
 
         let losing_east = async || {
             stage.east.kill().await;

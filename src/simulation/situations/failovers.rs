@@ -38,7 +38,12 @@ fn the_final_offset_sync_waits_for_a_leader_election_on_the_destination() {
             // so that the election affects nothing else.
             stage.west.state().group("billing").has_lost_coordinator = true;
             stage
-                .expect(INTO_WEST, "failover --all --yes", 0, "stopping")
+                .expect(
+                    INTO_WEST,
+                    "failover --all --yes --wait=false",
+                    0,
+                    "stopping",
+                )
                 .await;
             sleep(Duration::from_secs(2)).await;
 
@@ -83,7 +88,12 @@ fn the_final_offset_sync_is_not_held_back_by_a_topic_that_starts_during_the_fail
             });
             (0..backlog).for_each(|_| produce(&stage.east, "orders", 1));
             stage
-                .expect(INTO_WEST, "failover --all --yes", 0, "stopping")
+                .expect(
+                    INTO_WEST,
+                    "failover --all --yes --wait=false",
+                    0,
+                    "stopping",
+                )
                 .await;
             stage.settle().await;
 
@@ -215,7 +225,8 @@ fn status_counts_all_records_that_a_failover_during_the_initial_sync_left_behind
 
         // The initial sync has 140 records to copy, and these come on top.
         produce(&stage.east, "orders", 50);
-        stage.operate(INTO_WEST, "failover --all --yes").await;
+        stage.expect(INTO_WEST, "failover --all --yes", 5, "").await;
+        stage.settle().await;
 
         assert!(stage.has_finding(INTO_WEST, "incomplete-copy").await);
         let status = stage.run(INTO_WEST, "status").await.stdout;

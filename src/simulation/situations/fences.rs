@@ -12,7 +12,6 @@ use super::stage::Stage;
 use super::table::{EAST, INTO_WEST, WEST, configure_pair, start_mirror};
 use crate::kafka::{Kafka, State};
 
-const FENCE: &str = "policy.fence_standby = true\n";
 const SYNC: &str = "acls.include = ['*']\n";
 const FAIL_OVER: &str = "failover --mirror east-to-west --all --yes --wait";
 
@@ -60,7 +59,7 @@ fn a_switch_removes_each_fence_once_and_spares_the_denials_of_others() {
 fn a_new_principal_is_denied_on_the_standby_before_its_grant_arrives() {
     play(async |stage| {
         add(&stage.east, "shop Write orders");
-        start_mirror(stage, &format!("{FENCE}{SYNC}")).await;
+        start_mirror(stage, SYNC).await;
 
         add(&stage.east, "new Write orders");
         let grant = rules("new Write orders");
@@ -79,7 +78,7 @@ fn a_fence_of_more_acls_than_one_request_may_remove_is_removed() {
         for number in 0..5_001 {
             add(&stage.west, &format!("{number} Write *"));
         }
-        start_mirror(stage, FENCE).await;
+        start_mirror(stage, "").await;
         assert_eq!(denials(&stage.west).len(), 10_002);
 
         stage.operate(INTO_WEST, FAIL_OVER).await;
@@ -91,7 +90,7 @@ fn a_fence_of_more_acls_than_one_request_may_remove_is_removed() {
 fn a_new_denial_that_a_wide_filter_removes_is_created_again() {
     play(async |stage| {
         add(&stage.west, "shop Write orders, shop Write invoices");
-        start_mirror(stage, FENCE).await;
+        start_mirror(stage, "").await;
 
         let new = "!shop Write payroll";
         add(&stage.west, new);
@@ -123,7 +122,7 @@ fn the_fence_returns_when_the_active_cluster_drops_the_identical_denial() {
     play(async |stage| {
         let denial = "!shop Write orders";
         add(&stage.east, "shop Write orders");
-        start_pair(stage, &format!("{SYNC}{FENCE}")).await;
+        start_pair(stage, SYNC).await;
         add(&stage.east, denial);
         stage.settle().await;
 
@@ -151,7 +150,7 @@ fn an_application_with_broad_permissions_is_reported_until_truemirror_is_identif
         });
         stage.west.state().acls.extend(on_cluster);
         add(&stage.west, "broad All *");
-        start_mirror(stage, FENCE).await;
+        start_mirror(stage, "").await;
         assert_eq!(denials(&stage.west), rules(""));
         assert!(stage.has_finding(INTO_WEST, "not-fenced").await);
 

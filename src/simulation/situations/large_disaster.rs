@@ -11,7 +11,7 @@ use super::table::{EAST, WEST, configure_pair};
 use crate::kafka::{Configs, Kafka};
 
 const SCREEN_LINES: usize = 30;
-const PRODUCER: ProducerId = ProducerId(7);
+pub(super) const PRODUCER: ProducerId = ProducerId(7);
 
 /// 30 topics, of which ten have diverged when `east` returns. Four of those belong to Kafka Streams,
 /// and one has a hanging transaction.
@@ -85,7 +85,7 @@ fn status_needs_no_action_after_the_last_step_of_the_runbook() {
     });
 }
 
-fn leave_transaction_open(cluster: &Kafka, topic: &str) {
+pub(super) fn leave_transaction_open(cluster: &Kafka, topic: &str) {
     cluster.change(|state| {
         let record = Record {
             offset: 0,

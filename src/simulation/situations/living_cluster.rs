@@ -59,7 +59,7 @@ fn a_failover_approves_the_same_records_after_the_topic_has_got_its_first_id() {
             stage.east.state().has_no_topic_ids = true;
             fall_behind(stage).await;
             stage
-                .expect(WEST, "failover --to west --yes", 0, "is active")
+                .expect(WEST, "failover --to west --yes", 5, "is active")
                 .await;
             if late > 0 {
                 produce(&stage.east, "orders", late);
@@ -75,7 +75,7 @@ fn a_failover_approves_the_same_records_after_the_topic_has_got_its_first_id() {
 
 #[test]
 fn plan_and_run_approve_only_the_records_from_before_the_failover() {
-    let command = "stop --mirror east-to-west --all --yes";
+    let command = "stop --mirror east-to-west --all --yes --wait=false";
     for flag in ["", " --abandon-source"] {
         for (late, end_on_east) in [(0, 105), (1, 121)] {
             play(async |stage| {
@@ -104,7 +104,12 @@ fn a_process_that_is_killed_during_the_failover_does_not_widen_its_approval() {
     play(async |stage| {
         fall_behind(stage).await;
         stage
-            .expect(WEST, "stop --mirror east-to-west --all --yes", 0, "")
+            .expect(
+                WEST,
+                "stop --mirror east-to-west --all --yes --wait=false",
+                0,
+                "",
+            )
             .await;
         stage.kill_unnoticed(WEST).await;
         produce(&stage.east, "orders", 1);
@@ -120,7 +125,7 @@ fn a_partition_that_is_added_after_the_failover_is_not_approved() {
     play(async |stage| {
         fall_behind(stage).await;
         stage
-            .expect(WEST, "failover --to west --yes", 0, "is active")
+            .expect(WEST, "failover --to west --yes", 5, "is active")
             .await;
         for cluster in [&stage.east, &stage.west] {
             cluster.change(|state| state.add_partitions_up_to("orders", 3));
@@ -142,7 +147,10 @@ fn nothing_is_approved_in_a_partition_whose_leader_was_unreachable() {
             let path = (WEST_HOST, stage.east.ports()[broker]);
             network::change(|cuts| cuts.extend([(path, Cut::Refused)]));
             stage
-                .operate(WEST, "failover --to west --topics orders --yes")
+                .operate(
+                    WEST,
+                    "failover --to west --topics orders --yes --wait=false",
+                )
                 .await;
             network::change(BTreeMap::clear);
 
@@ -182,7 +190,12 @@ fn a_disaster_needs_no_approval_if_the_cluster_returns_while_an_owner_cannot_rep
             produce_to(&stage.east, "orders", 1, 20);
 
             stage
-                .expect(WEST, "stop --mirror east-to-west --all --yes", 0, "")
+                .expect(
+                    WEST,
+                    "stop --mirror east-to-west --all --yes --wait=false",
+                    0,
+                    "",
+                )
                 .await;
             network::change(|cuts| cuts.extend([(path, Cut::Silent)]));
             sleep(Duration::from_secs(1)).await;

@@ -36,6 +36,7 @@ mod moved_configs;
 mod quiet_partitions;
 mod readiness;
 mod releases;
+mod safe_defaults;
 mod scripts;
 mod shared_address;
 mod short_moves;

@@ -2,6 +2,9 @@
 //! differ. truemirror overrides some configs of a destination topic while it mirrors, and must
 //! restore them in a switch or a failover.
 
+use tokio::time::sleep;
+use truemirror_domain::comparison::clock::LONGEST_TRANSACTION;
+
 use super::play;
 use super::stage::{Stage, expire, log_of, produce};
 use super::table::{EAST, WEST, configure_pair, start_pair};
@@ -161,6 +164,7 @@ fn the_old_cluster_follows_deletions_by_a_shorter_retention_only_after_an_operat
 
             expire(&stage.west, "orders", 60);
             stage.start(EAST).await;
+            sleep(LONGEST_TRANSACTION).await;
             stage.settle().await;
             assert!(stage.has_finding(EAST, "retention-shortened").await);
             assert_eq!(log_of(&stage.east, "orders").start(), 0);
@@ -172,7 +176,7 @@ fn the_old_cluster_follows_deletions_by_a_shorter_retention_only_after_an_operat
             } else {
                 set(&stage.west, "retention.ms", WEEK);
             }
-            stage.settle().await;
+            sleep(LONGEST_TRANSACTION).await;
             stage.settle().await;
             assert_eq!(log_of(&stage.east, "orders").start(), 60);
         });

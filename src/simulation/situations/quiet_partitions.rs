@@ -96,7 +96,12 @@ fn a_switch_trims_a_quiet_partition_to_its_current_log_start_offset() {
 
         expire(&stage.east, "wide", 7);
         stage
-            .expect(WEST, "switch --to west --yes", 0, "west is active")
+            .expect(
+                WEST,
+                "switch --to west --yes --fence=false",
+                0,
+                "west is active",
+            )
             .await;
         assert_eq!(log_of(&stage.west, "wide").start(), 7);
     });

@@ -59,7 +59,12 @@ fn an_offset_commit_on_the_standby_during_a_switch_aborts_it() {
             set_offset(&mut stage.west.state(), 100);
         };
         tokio::join!(
-            stage.expect(WEST, SWITCH, 1, "--topic orders:0 --to-offset 40"),
+            stage.expect(
+                WEST,
+                "switch --to west --yes --fence=false",
+                1,
+                "--topic orders:0 --to-offset 40"
+            ),
             committing
         );
         stage.expect(WEST, "describe", 0, "MIRRORING").await;

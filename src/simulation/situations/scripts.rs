@@ -62,10 +62,10 @@ fn a_switch_reports_its_topics_and_the_time_of_each_phase() {
                 "restore-configs"
             ]
         );
-        // Without a fence, the switch waits until there have been no writes for three seconds.
+        // The fence needs a moment to come into force, and the switch needs no three seconds of quiet.
         let seconds = column(&done["phases"], "seconds");
         let total: f64 = seconds.iter().map(|time| time.as_f64().unwrap()).sum();
-        assert!((3.0..10.0).contains(&total), "{done}");
+        assert!((0.25..3.0).contains(&total), "{done}");
 
         stage.settle().await;
         for (command, is_writable) in [(SWITCH, true), (DRY_RUN, false)] {
@@ -105,7 +105,12 @@ fn an_aborted_switch_reports_the_phase_that_took_too_long() {
             sleep(Duration::from_secs(10)).await;
             json_of(stage, DRY_RUN, 0, "in-progress").await;
         };
-        let switching = json_of(stage, "switch --to west --yes --timeout 20s", 1, "aborted");
+        let switching = json_of(
+            stage,
+            "switch --to west --yes --fence=false --timeout 20s",
+            1,
+            "aborted",
+        );
         let (aborted, (), ()) = tokio::join!(switching, checking, producing);
 
         let mut phases = aborted["phases"].as_array().unwrap().iter();
@@ -236,6 +241,7 @@ fn an_observer_may_run_each_dry_run_but_no_command_and_changes_nothing() {
         };
 
         check(stage, "switch --to west", " --yes").await;
+        stage.abort_a_switch(WEST).await;
         check(stage, "failover --to west", " --yes").await;
         check(stage, "finish", " --yes").await;
         check(stage, "pause --all", "").await;

@@ -24,7 +24,8 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn start_pair(stage: &mut Stage, more: &str) -> JoinSet<()> {
     for cluster in [&stage.east, &stage.west] {
         cluster.state().acls.extend(example_rules(GRANTS));
-        cluster.state().next_producer_id = Some(0);
+        cluster.state().next_producer_id = 0;
+        cluster.state().producer_id_step = 1;
     }
 
     configure_pair(stage, &format!("policy.shared_address = true\n{more}"));
@@ -36,7 +37,7 @@ async fn start_pair(stage: &mut Stage, more: &str) -> JoinSet<()> {
 }
 
 fn next_id(cluster: &Kafka) -> i64 {
-    cluster.state().next_producer_id.unwrap()
+    cluster.state().next_producer_id
 }
 
 #[test]
@@ -147,7 +148,7 @@ fn a_group_that_stays_on_the_standby_needs_action_after_a_minute() {
 }
 
 #[test]
-fn status_is_not_green_after_a_switch_until_the_producer_ids_are_ahead() {
+fn status_has_a_note_after_a_switch_until_the_producer_ids_are_ahead() {
     play(async |stage| {
         let _follower = start_pair(stage, "").await;
         for site in [EAST, WEST] {
@@ -158,7 +159,8 @@ fn status_is_not_green_after_a_switch_until_the_producer_ids_are_ahead() {
         while next_id(&stage.east) < next_id(&stage.west) {
             for site in [EAST, WEST] {
                 let printed = stage.run(site, "status").await;
-                assert_ne!(printed.exit_code, 0, "{printed:?}");
+                let has_note = printed.stdout.contains(UNPROVED);
+                assert!(has_note || printed.exit_code == 1, "{printed:?}");
             }
             sleep(SECOND / 4).await;
         }
@@ -179,7 +181,7 @@ fn a_pair_stops_chasing_the_producer_ids_of_another_pair_and_recovers_later() {
         let chase_for = async |seconds| {
             for _ in 0..seconds {
                 let goal = next_id(&stage.east).max(next_id(&stage.west) + 20_000);
-                stage.east.state().next_producer_id = Some(goal);
+                stage.east.state().next_producer_id = goal;
                 sleep(SECOND).await;
             }
         };
@@ -189,7 +191,7 @@ fn a_pair_stops_chasing_the_producer_ids_of_another_pair_and_recovers_later() {
         assert!(next_id(&stage.west) < stopped_at + 100);
         for site in [EAST, WEST] {
             stage
-                .expect(site, "status", 4, "has stopped advancing west")
+                .expect(site, "status", 0, "has stopped advancing west")
                 .await;
         }
 

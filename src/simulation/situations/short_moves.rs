@@ -120,7 +120,7 @@ fn clients_write_before_the_configs_are_restored_and_the_change_of_an_owner_surv
             stage.west.state().fails_config_changes = true;
 
             let command = format!("{command} --to west --yes --timeout 20s");
-            let printed = stage.run(WEST, &command).await;
+            let printed = stage.insist(WEST, &command).await;
             assert!(printed.stdout.contains("writable"), "{printed:?}");
             assert!(printed.stderr.contains("restored"), "{printed:?}");
             assert_eq!(printed.exit_code, 1);

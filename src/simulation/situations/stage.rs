@@ -21,6 +21,7 @@ use truemirror_wire::records::Record;
 
 use super::commands::{self, Printed};
 use super::masks::masked;
+use crate::insisting::switch_to_abort;
 use crate::kafka::log::Log;
 use crate::kafka::{Commit, Configs, Kafka};
 use crate::network;
@@ -203,14 +204,14 @@ impl Stage {
 
     /// Runs a command that sets up the situation and must succeed. Its output is not stored.
     pub(super) async fn operate(&mut self, host: Host, command: &str) {
-        let printed = self.run(host, command).await;
+        let printed = self.insist(host, command).await;
         assert_eq!(printed.exit_code, 0, "{command}: {printed:?}");
         self.settle().await;
     }
 
     /// Runs a command that must exit with this code and print these words.
     pub(super) async fn expect(&self, host: Host, command: &str, exit_code: u8, words: &str) {
-        let printed = self.run(host, command).await;
+        let printed = self.insist(host, command).await;
         let text = printed.stdout + &printed.stderr;
         assert!(
             printed.exit_code == exit_code && text.contains(words),
@@ -247,6 +248,22 @@ impl Stage {
 
     pub(super) async fn run(&self, host: Host, command: &str) -> Printed {
         commands::run(&arguments(command, &self.path_of(host), host.site)).await
+    }
+
+    /// For the next ten minutes, a failover to west is then allowed although east is healthy.
+    pub(super) async fn abort_a_switch(&self, host: Host) {
+        let switch = "switch --to west --yes --timeout 1ms";
+        self.expect(host, switch, 1, "timed out").await;
+    }
+
+    /// Like `run`, but a failover also takes place beside a healthy source.
+    pub(super) async fn insist(&self, host: Host, command: &str) -> Printed {
+        let printed = self.run(host, command).await;
+        let Some(switch) = switch_to_abort(command, &printed.stderr) else {
+            return printed;
+        };
+        self.run(host, &switch).await;
+        self.run(host, command).await
     }
 
     /// Runs a command at a terminal. When it asks, `meanwhile` runs, and returns the answer.

@@ -145,7 +145,9 @@ fn retention_stays_unlimited_if_it_would_remove_the_restored_records() {
             .await;
         assert_eq!(retention_ms(&stage.west), "-1");
         stage.settle().await;
-        stage.expect(WEST, "status", 0, RESTORE_RETENTION).await;
+        stage
+            .expect(WEST, "status --json", 0, RESTORE_RETENTION)
+            .await;
 
         stage.operate(EAST, SWITCH_BACK).await;
         assert_eq!(retention_ms(&stage.east), "-1");

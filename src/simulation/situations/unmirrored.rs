@@ -747,7 +747,7 @@ fn a_topic_that_both_clusters_delete_is_forgotten_while_a_step_of_another_topic_
 
         // The configs of invoices cannot be restored, which is retried after a few seconds.
         stage.west.state().fails_config_changes = true;
-        let failover = "stop --mirror east-to-west --topics invoices --yes";
+        let failover = "stop --mirror east-to-west --topics invoices --yes --wait=false";
         stage.operate(WEST, failover).await;
 
         let describe = "describe --mirror east-to-west";

@@ -43,7 +43,9 @@ use truemirror_domain::topics::configs::{
 use truemirror_domain::topics::desired::{
     ConfigChange, Hold, TopicGate, Values, held_configs, is_copied, tombstones_kept,
 };
+use truemirror_domain::topics::durability::stricter_values;
 use truemirror_domain::types::TopicId;
+use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::tiering::TieredStorage;
 use truemirror_kafka::admin::{
@@ -666,6 +668,15 @@ impl ConfigCopy {
             .missing_configs(&source, &destination.effective, &self.exclude)
             .await;
 
+        let mut stricter = stricter_values(
+            BySide {
+                source: &source.effective,
+                destination: &destination.effective,
+            },
+            self.replicas_of(topic),
+        );
+        stricter.retain(|key, _| !exclude(key));
+
         let source = own_configs(&original.to_be_copied(copy));
         let destination = own_configs(copy);
 
@@ -689,7 +700,8 @@ impl ConfigCopy {
         let copied =
             |key: &str| is_copied(key, &exclude) && !is_reserved(&held_topic.restored, key);
         let mut differ = differences(&source, &destination, &held, copied);
-        differ.extend(tiering.into_iter().map(|(key, value)| (key, Some(value))));
+        let added = tiering.into_iter().chain(stricter);
+        differ.extend(added.map(|(key, value)| (key, Some(value))));
         for (key, value) in &differ {
             let detail = format!("{topic} needs {}", in_words(key, value.as_deref()));
             due.differences.push(difference(key, detail));
@@ -699,6 +711,11 @@ impl ConfigCopy {
         if !changes.is_empty() {
             due.changes.push((Arc::clone(topic), changes));
         }
+    }
+
+    fn replicas_of(&self, topic: &Arc<str>) -> i16 {
+        let leaders = self.context.destination.leaders();
+        leaders.topics.get(topic).map_or(0, replication_factor_of)
     }
 
     /// Applies these changes to the topics that still have their config overrides. Returns the

@@ -158,7 +158,7 @@ mod tests {
             filter: NameFilter::default(),
             interval: 10 * SECOND,
             is_interval_fixed: false,
-            max_wait: 60 * SECOND,
+            max_wait: None,
         });
         let age = |busy: &BusyGroups, waiting: &[Option<Instant>]| {
             Some(busy.age(waiting.iter().copied())?.now(true).as_secs())

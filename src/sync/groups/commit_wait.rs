@@ -3,7 +3,7 @@
 //! application would skip work.
 //!
 //! After reading new consumer offsets, a round reads their marks. A consumer offset may be
-//! committed once the destination's logs have reached its marks. After `mirror.groups.max_wait`, a
+//! committed once the destination's logs have reached its marks. After `Groups::wait_limit`, a
 //! lagging topic is passed (`passed_topics`). `domain::groups::marks` explains why this is enough.
 //! The caller commits the offsets.
 
@@ -57,7 +57,7 @@ enum PendingOffsets {
 /// Holds back the consumer offsets of one mirror until their marks are reached.
 #[derive(Debug)]
 pub(super) struct CommitWait {
-    /// `mirror.groups.max_wait`.
+    /// See [`Groups::wait_limit`].
     limit: Duration,
     consumer_offsets: WaitingOffsets,
     busy: BusyGroups,
@@ -73,7 +73,7 @@ pub(super) struct CommitWait {
 impl CommitWait {
     pub(super) fn new(settings: &Groups) -> Self {
         Self {
-            limit: settings.max_wait,
+            limit: settings.wait_limit(),
             busy: BusyGroups::new(settings),
             consumer_offsets: WaitingOffsets::default(),
             marks: Marks::default(),
@@ -189,7 +189,7 @@ impl CommitWait {
         }
 
         // Let offsets through, and give up on lagging partitions, only if the source has just
-        // returned offsets. Otherwise every partition would exceed `max_wait` while the source is
+        // returned offsets. Otherwise every partition would exceed the limit while the source is
         // down.
         if news != PendingOffsets::None {
             self.release(context, scope);
@@ -301,8 +301,8 @@ impl CommitWait {
         {
             warn!(
                 mirror = %context.mirror, topic = %name.topic, partition = name.partition, ?limit,
-                "offset sync is no longer waiting for this topic, because it has lagged for longer \
-                 than mirror.groups.max_wait. Until it catches up, a failover may skip work; \
+                "offset sync is no longer waiting for this topic, because it has lagged for too \
+                 long. Until it catches up, a failover may skip work; \
                  truemirror describe shows why it is lagging"
             );
         }
@@ -399,7 +399,7 @@ impl CommitWait {
 
     /// Returns true if the final round for stopped topics is worth repeating, because offsets are
     /// waiting for a partition that is still mirroring its last records. All final rounds of one
-    /// switch or failover share one timeout. That is not `max_wait`: an operator lowers it to get
+    /// switch or failover share one timeout. That is not `max_wait`: an operator sets it to get
     /// fresher offsets, and a final round that gives up leaves older ones.
     pub(super) fn awaits_stopping_partition(&mut self) -> bool {
         let waited = self.stop.waited();

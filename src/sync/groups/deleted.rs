@@ -1,7 +1,8 @@
-//! In a pair, deletes synced consumer offsets from the standby cluster once they disappear from the
-//! active one, for example because the group was deleted. Otherwise they would be synced back after
-//! the clusters swap roles. An offset is deleted only if this process has seen it on the source,
-//! and truemirror itself committed it on the destination.
+//! Deletes synced consumer offsets from the standby cluster once they disappear from the active one,
+//! for example because the group was deleted. Otherwise the group would resume at them after a move,
+//! and skip the records that it was meant to read again. An offset is deleted only if this
+//! process has seen it on the source, and truemirror itself committed it on the destination. The
+//! state records do not prove that: they also list offsets that real consumers left there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
@@ -12,9 +13,13 @@ use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use tracing::{info, warn};
+use truemirror_domain::comparison::ClusterDifference;
+use truemirror_domain::names::abridged;
+use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::group_records::{GroupRecords, own_offsets};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::consumer_groups::offsets::{coordinators, read_offsets_at};
 use truemirror_wire::api::admin::text;
@@ -23,6 +28,8 @@ use truemirror_wire::error_code::ErrorCode;
 use super::offsets::{Copies, Offsets, OffsetsByGroup};
 use crate::jobs::context::MirrorContext;
 use crate::jobs::source_topics::{topic_ids, unchanged};
+
+const NAMED: usize = 5;
 
 /// For each group, the partitions in which it had a committed offset on the source.
 #[derive(Default)]
@@ -54,6 +61,7 @@ impl SeenOffsets {
                 .extend(offsets.keys().cloned());
         }
 
+        let mut denied = Vec::new();
         for (group, seen) in &mut self.0 {
             let is_gone = |name: &&TopicPartition| {
                 copies.contains_key(*name)
@@ -63,29 +71,64 @@ impl SeenOffsets {
             };
             let gone: BTreeSet<_> = seen.iter().filter(is_gone).cloned().collect();
 
-            if !gone.is_empty() && remove(context, group, &gone, records).await.is_err() {
-                return false;
+            if gone.is_empty() {
+                continue;
             }
-            seen.retain(|name| !gone.contains(name));
+
+            match remove(context, group, &gone, records).await {
+                Ok(()) => seen.retain(|name| !gone.contains(name)),
+                Err(NotRemoved::Denied) => denied.push(Arc::clone(group)),
+                Err(NotRemoved::TryAgain) => return false,
+            }
         }
+
+        let failure = (!denied.is_empty()).then(|| denial(context, &denied));
+        context.jobs.last_reads().deleted_groups(failure);
         true
     }
 }
 
-/// A broker did not respond, or a group coordinator is moving or loading. The next run of the
-/// offset sync retries.
-struct TryAgain;
+/// In both cases, the next run of the offset sync retries.
+enum NotRemoved {
+    /// A broker did not respond, or a group coordinator is moving or loading.
+    TryAgain,
+    /// truemirror lacks Delete on the group.
+    Denied,
+}
+
+fn denial(context: &MirrorContext, groups: &[Arc<str>]) -> ClusterDifference {
+    let tools = context.destination.tools();
+    let detail = format!(
+        "the offsets of groups that were deleted on {} remain on {}, so these groups would skip \
+         records there: {}. truemirror needs Delete on them; grant it: {}",
+        context.source.name(),
+        tools.name(),
+        abridged(
+            &Vec::from_iter(groups.iter().map(|group| in_prose(group).to_string())),
+            NAMED
+        ),
+        tools.grant_each(
+            &["Delete"],
+            "--group",
+            groups.get(..NAMED).unwrap_or(groups)
+        )
+    );
+    ClusterDifference {
+        has_known_cause: true,
+        ..ClusterDifference::named(DifferenceKind::JobFailed, None, "deleted-groups", detail)
+    }
+}
 
 /// Returns a group's coordinator and committed offsets, or `None` after a non-retriable error.
 async fn read_committed_offsets(
     cluster: &Cluster,
     group: &Arc<str>,
-) -> Result<Option<(BrokerId, Offsets)>, TryAgain> {
+) -> Result<Option<(BrokerId, Offsets)>, NotRemoved> {
     let limit = cluster.options().request_timeout;
     let groups = from_ref(group);
     let refused = |code: ErrorCode| {
         if code.is_coordinator_error() {
-            Err(TryAgain)
+            Err(NotRemoved::TryAgain)
         } else {
             Ok(None)
         }
@@ -93,18 +136,18 @@ async fn read_committed_offsets(
 
     let mut located = coordinators(cluster, groups, limit)
         .await
-        .or(Err(TryAgain))?;
-    let broker = match located.remove(group).ok_or(TryAgain)? {
+        .or(Err(NotRemoved::TryAgain))?;
+    let broker = match located.remove(group).ok_or(NotRemoved::TryAgain)? {
         Ok(broker) => broker,
         Err(code) => return refused(code),
     };
 
     let response = read_offsets_at(cluster, broker, groups, |_| false, limit).await;
     let (_, offsets) = response
-        .or(Err(TryAgain))?
+        .or(Err(NotRemoved::TryAgain))?
         .into_iter()
         .next()
-        .ok_or(TryAgain)?;
+        .ok_or(NotRemoved::TryAgain)?;
     match offsets {
         Ok(offsets) => Ok(Some((broker, offsets))),
         Err(code) => refused(code),
@@ -118,7 +161,7 @@ async fn remove(
     group: &Arc<str>,
     gone: &BTreeSet<TopicPartition>,
     records: &GroupRecords,
-) -> Result<(), TryAgain> {
+) -> Result<(), NotRemoved> {
     // ListGroups can miss a group whose coordinator is moving, so the source is asked for this
     // group by name.
     let at_source = read_committed_offsets(&context.source, group).await?;
@@ -159,7 +202,7 @@ async fn remove(
         })
         .collect();
     let existing = unchanged(context.clusters(), &mirrored).await;
-    let existing = existing.or(Err(TryAgain))?;
+    let existing = existing.or(Err(NotRemoved::TryAgain))?;
     if existing.is_empty() {
         return Ok(());
     }
@@ -196,11 +239,11 @@ async fn send_deletion(
     group: &Arc<str>,
     coordinator: BrokerId,
     request: &OffsetDeleteRequest,
-) -> Result<(), TryAgain> {
+) -> Result<(), NotRemoved> {
     let connection = context.destination.broker(coordinator, Lane::Groups).await;
-    let connection = connection.or(Err(TryAgain))?;
+    let connection = connection.or(Err(NotRemoved::TryAgain))?;
     let response = connection.call(request, context.request_timeout).await;
-    let response = response.or(Err(TryAgain))?;
+    let response = response.or(Err(NotRemoved::TryAgain))?;
 
     let first_error = response
         .topics
@@ -216,11 +259,12 @@ async fn send_deletion(
             "a group's offsets were deleted on the source, so truemirror deleted them on the \
              destination"
         ),
-        Some(code) if code.is_coordinator_error() => return Err(TryAgain),
+        Some(code) if code.is_coordinator_error() => return Err(NotRemoved::TryAgain),
+        Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => return Err(NotRemoved::Denied),
         Some(code) => warn!(
             mirror = %context.mirror, ?group, %code,
             "a group's offsets were deleted on the source, but remain on the destination; delete \
-             the group there. To do this automatically, truemirror needs Delete on the group"
+             the group there"
         ),
     }
     Ok(())

@@ -28,6 +28,8 @@ pub(crate) struct LastReads {
     final_configs: Option<Dated<Vec<ClusterDifference>>>,
     /// A warning that both clusters may hand out the same producer IDs.
     producer_ids: Option<ClusterDifference>,
+    /// Why the offsets of deleted groups remain on the destination.
+    deleted_groups: Option<ClusterDifference>,
     /// The followers of the shared address that are missing or stuck.
     followers: Vec<ClusterDifference>,
     /// True if something has changed that affects readiness. The truemirror processes at the other
@@ -103,6 +105,11 @@ impl LastReads {
         self.producer_ids = warning;
     }
 
+    pub(crate) fn deleted_groups(&mut self, failure: Option<ClusterDifference>) {
+        self.has_readiness_change |= failure != self.deleted_groups;
+        self.deleted_groups = failure;
+    }
+
     pub(super) fn watched_followers(&mut self, problems: Vec<ClusterDifference>) {
         self.has_readiness_change |= problems != self.followers;
         self.followers = problems;
@@ -173,6 +180,7 @@ impl LastReads {
             .differences
             .extend(failures.chain(final_configs.flatten()).cloned());
         reads.differences.extend(self.producer_ids.clone());
+        reads.differences.extend(self.deleted_groups.clone());
         reads.differences.extend(self.followers.iter().cloned());
 
         if let Some(groups) = &self.unequal_groups {

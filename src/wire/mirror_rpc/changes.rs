@@ -267,6 +267,10 @@ topic_call! {
         /// Ours: raise the destination's leader epochs above those of the source. The result of
         /// each topic confirms this with a message and no error.
         1060 => raise_epochs: bool [0..],
+        /// Ours: with `raise_epochs`, how long the elections may take, in milliseconds.
+        1061 => epochs_timeout_ms: i64 [0..],
+        /// Ours: do not raise the leader epochs, which a mirror without a prefix does by default.
+        1062 => declines_epochs: bool [0..],
     }
     response {
         /// Ours: the response to `switch`.

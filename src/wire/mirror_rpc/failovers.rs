@@ -39,6 +39,10 @@ wire_struct! {
         0 => preparation_id: i64 [0..],
         /// The operator has declined, so the preparation can end.
         1 => is_declined: bool [0..],
+        /// `--fence=false`. Without it, the process chooses a fence if `options` have none.
+        2 => declines_fence: bool [0..],
+        /// `--raise-epochs=false`.
+        3 => declines_epochs: bool [0..],
     }
 }
 
@@ -51,9 +55,10 @@ wire_struct! {
     tagged {
         /// The preparation is still running.
         0 => is_unprepared: bool [0..],
-        /// For a preparation: the switch sets a write fence, even if the request did not ask for
-        /// one.
+        /// The switch fences all its topics, even if the request did not ask for that.
         1 => has_fence: bool [0..],
+        /// No switch of the mirror has been aborted lately.
+        2 => is_untried: bool [0..],
     }
 }
 

@@ -69,8 +69,8 @@ const fn work_in_words(when: When) -> &'static str {
         When::CarriedCommits => {
             "[groups](groups.md#groups-that-move-between-two-active-clusters), with a `prefix`"
         }
-        When::Pair => "a pair",
-        When::SharedAddress => "[`shared_address`](../guide/one-address.md)",
+        When::Commits => "offset sync, for deleted groups",
+        When::SameNames => "[running clients](failover.md#running-clients), without a `prefix`",
         When::Repair => "`\"recreate\"`, `\"truncate\"`, failback",
         When::Rescue => "[rescue topics](divergence.md#rescue-topic)",
         When::Recreation => "`\"recreate\"`",

@@ -245,7 +245,13 @@ mod long {
         let (source, partition) = tokio::join!(source_with_transactions(), Partition::start());
         let destination = &partition.cluster;
         let mut replication = Replication::of(&partition).await;
-        let file = config(&source.bootstrap(), &destination.bootstrap(), &[TOPIC], "");
+        let overlap = "[mirror.append]\noverlap = true";
+        let file = config(
+            &source.bootstrap(),
+            &destination.bootstrap(),
+            &[TOPIC],
+            overlap,
+        );
         // The state topic and the rescue topic get no followers: nothing would end their waits.
         let file = file
             .set_lines("state", "replication_factor = 1")

@@ -231,7 +231,6 @@ async fn a_migration_includes_future_topics_and_syncs_no_acls_without_an_authori
     let mirror = &Config::load(&file, None).unwrap().mirrors[0];
     assert!(mirror.topics.filter.matches("created-next-week"));
     assert!(mirror.acls.filter.is_empty());
-    assert!(!mirror.policy.fence_standby);
 }
 
 #[tokio::test(flavor = "multi_thread")]

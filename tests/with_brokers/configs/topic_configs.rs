@@ -350,10 +350,11 @@ async fn configs_are_synced_without_warnings_except_for_cluster_specific_ones() 
     ];
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     wait_has(destination, &topic, &first).await;
-    // Of two manual changes, the config that the source lacks is removed, and the excluded one
-    // stays.
+    // Of three manual changes, the config that the source lacks is removed, the excluded one stays,
+    // and the one that makes the copy less durable than its original is undone.
     let by_hand = [
         ("flush.messages", Some("5")),
+        ("leader.replication.throttled.replicas", Some("*")),
         ("unclean.leader.election.enable", Some("true")),
     ];
     set_until_reverted(&daemon, destination, &topic, "flush.messages", &by_hand).await;
@@ -367,7 +368,8 @@ async fn configs_are_synced_without_warnings_except_for_cluster_specific_ones() 
         ("segment.ms", "8765432"),
         ("segment.bytes", "1048576"),
         ("flush.messages", default_of("flush.messages")),
-        ("unclean.leader.election.enable", "true"),
+        ("leader.replication.throttled.replicas", "*"),
+        ("unclean.leader.election.enable", "false"),
         ("min.insync.replicas", default_of("min.insync.replicas")),
     ];
     wait_has(destination, &topic, &all).await;

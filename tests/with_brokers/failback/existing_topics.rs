@@ -75,7 +75,7 @@ async fn a_topic_that_one_mirror_made_writable_is_not_deleted_by_another_until_s
     let plan = planned(&twice).await;
     let refused = plan.iter().find(|row| row["action"] == "refused").unwrap();
     assert!(refused.to_string().contains(&words), "{plan:#?}");
-    let start = ["start", "--mirror", &other, "--topics", &topic];
+    let start = ["start", "--mirror", &other, "--topics", &topic, "--yes"];
     done(&mut daemon, &start).await;
     arrives(source, destination, &[&topic]).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;

@@ -67,7 +67,10 @@ impl Pair {
             "--yes",
             "--wait",
         ];
-        done(&mut self.forth, &failover).await;
+        let leaves_records = end_of(self.a, &self.topic).await > end_of(self.b, &self.topic).await;
+        let output = operate(&mut self.forth, &failover).await;
+        let expected = if leaves_records { 5 } else { 0 };
+        assert_eq!(output.status.code(), Some(expected), "{output:?}");
     }
 }
 
@@ -186,7 +189,14 @@ async fn a_failover_authorizes_removing_the_unmirrored_records_but_not_ones_writ
 
     let shown = done(
         &mut pair.back,
-        &["recover", "--mirror", "test-back", "--topics", &pair.topic],
+        &[
+            "recover",
+            "--mirror",
+            "test-back",
+            "--topics",
+            &pair.topic,
+            "--yes",
+        ],
     )
     .await;
     assert!(
@@ -258,7 +268,14 @@ async fn unmirrored_records_that_expire_before_they_are_saved_to_a_rescue_topic_
 
     done(
         &mut pair.back,
-        &["recover", "--mirror", "test-back", "--topics", &pair.topic],
+        &[
+            "recover",
+            "--mirror",
+            "test-back",
+            "--topics",
+            &pair.topic,
+            "--yes",
+        ],
     )
     .await;
     let status = text(&operate(&mut pair.back, &["status"]).await.stdout);

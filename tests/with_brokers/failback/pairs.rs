@@ -107,7 +107,9 @@ async fn opposite_failovers_at_both_sites_keep_both_logs_until_the_operator_choo
         "both clusters became active",
     )
     .await;
-    let repeated = done(&mut forth, &fail_over("test")).await;
+    let repeated = operate(&mut forth, &fail_over("test")).await;
+    assert_eq!(repeated.status.code(), Some(5), "{repeated:?}");
+    let repeated = text(&repeated.stdout);
     assert!(
         repeated.contains("The failover left behind at least 3 records"),
         "{repeated}"
@@ -117,7 +119,7 @@ async fn opposite_failovers_at_both_sites_keep_both_logs_until_the_operator_choo
 
     let chosen = done(
         &mut forth,
-        &["start", "--mirror", "test", "--topics", &topic],
+        &["start", "--mirror", "test", "--topics", &topic, "--yes"],
     )
     .await;
     assert!(
@@ -147,7 +149,7 @@ async fn a_write_to_the_standby_does_not_reverse_the_mirroring_direction_of_an_e
     wait_status(&mut forth, "approve the repair:").await;
     done(
         &mut forth,
-        &["recover", "--mirror", "test", "--topics", &empty],
+        &["recover", "--mirror", "test", "--topics", &empty, "--yes"],
     )
     .await;
     forth

@@ -16,6 +16,7 @@ use crate::states::commands::failed_after;
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config, known, member};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
+use crate::support::operate::ONE_REPLICA;
 use crate::support::operate::{operate, text, topic_command};
 use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
@@ -502,8 +503,8 @@ async fn assert_stopped_without_warnings(
     wait_in(daemon, topic, 0, "STOPPED").await;
     for level in ["WARN", "ERROR"] {
         let mut lines = daemon.log_lines_with(&[level, topic]);
-        // The stop itself has warned of the records that it left behind.
-        lines.retain(|line| !line.contains("missing_offsets=5"));
+        // The stop itself has warned of the records that it left behind, and of the leader epochs.
+        lines.retain(|line| !line.contains("missing_offsets=5") && !line.contains(ONE_REPLICA));
         assert!(lines.is_empty(), "{lines:#?}");
     }
 }

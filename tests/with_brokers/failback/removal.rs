@@ -31,7 +31,7 @@ use crate::security::acls::{
 };
 use crate::support::daemon::{Daemon, config, state_topic, with_state_topic};
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
-use crate::support::operate::{check, done, planned, text};
+use crate::support::operate::{check, done, operate, planned, text};
 use crate::support::pairs::proxied_pair;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
 use crate::support::proxy::{Action, Rule};
@@ -228,7 +228,11 @@ async fn start_and_resume_ask_for_confirmation_before_deleting_a_topic_with_pyth
     assert_eq!(topic_id(destination, &topic).await, before);
 
     // A script has no terminal.
-    let shown = done(&mut daemon, &command("start", &[])).await;
+    let unconfirmed = operate(&mut daemon, &command("start", &[])).await;
+    assert_eq!(unconfirmed.status.code(), Some(2), "{unconfirmed:?}");
+    assert_eq!(topic_id(destination, &topic).await, before);
+
+    let shown = done(&mut daemon, &command("start", &["--yes"])).await;
     assert!(
         shown.contains("will DELETE the topic on the destination (27 records)"),
         "{shown}"

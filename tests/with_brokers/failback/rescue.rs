@@ -126,7 +126,7 @@ async fn diverged_records_are_saved_to_a_rescue_topic_and_survive_the_deletion_o
     ));
     done(
         &mut daemon,
-        &["start", "--mirror", "test", "--topics", &topic],
+        &["start", "--mirror", "test", "--topics", &topic, "--yes"],
     )
     .await;
     let rescue_topic = poll_until("the first records are saved", async || {
@@ -177,7 +177,7 @@ async fn no_rescue_topic_is_created_if_no_record_has_diverged_or_rescue_is_disab
         }
         done(
             &mut daemon,
-            &["start", "--mirror", "test", "--topics", &topic],
+            &["start", "--mirror", "test", "--topics", &topic, "--yes"],
         )
         .await;
         wait_in(&mut daemon, &topic, 0, "MIRRORING").await;

@@ -55,7 +55,15 @@ async fn an_interrupted_failover_still_copies_the_records_after_an_open_transact
         proxy.add(Rule::on(WRITE_TXN_MARKERS, action).once());
         done(
             &mut daemon,
-            &["stop", "--mirror", "test", "--topics", &topic, "--yes"],
+            &[
+                "stop",
+                "--mirror",
+                "test",
+                "--topics",
+                &topic,
+                "--yes",
+                "--wait=false",
+            ],
         )
         .await;
         eventually!(

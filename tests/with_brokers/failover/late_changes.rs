@@ -87,7 +87,7 @@ async fn after_a_failover_a_topic_created_on_both_clusters_is_not_overwritten() 
     assert_eq!(all_ends(destination, &new).await, [(0, 4)].into());
     done(
         &mut daemon,
-        &["start", "--mirror", "test", "--topics", &new],
+        &["start", "--mirror", "test", "--topics", &new, "--yes"],
     )
     .await;
     wait_in(&mut daemon, &new, 0, "MIRRORING").await;
@@ -148,13 +148,13 @@ async fn the_dry_run_counts_differing_records_even_if_the_end_offsets_are_equal(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mirroring_resumes_after_a_mistyped_topic_pattern_is_fixed_if_on_unselected_is_keep() {
+async fn mirroring_resumes_after_a_mistyped_topic_pattern_is_fixed() {
     let (source, destination) = shared_pair().await;
     let topic = unique("minute-typo");
     source.create_topic(&topic, 1, 1, &[]).await;
     produce(source, &topic, 0, &records(1, 5)).await;
-    let stopping = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
-    let keeping = stopping.set("mirror.topics.on_unselected", "keep");
+    let keeping = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
+    let stopping = keeping.set("mirror.topics.on_unselected", "stop");
     let mut daemon = Daemon::start(&keeping);
     arrives(source, destination, &[&topic]).await;
 
@@ -212,19 +212,21 @@ async fn a_copy_of_a_copy_gets_the_original_topic_configs_and_not_the_mirroring_
 async fn a_recreated_topic_keeps_its_configs_that_are_excluded_from_sync() {
     let (source, destination) = shared_pair().await;
     let topic = unique("minute-own");
-    let key = "unclean.leader.election.enable";
+    let key = "segment.ms";
     source.create_topic(&topic, 1, 1, &[]).await;
     destination
-        .create_topic(&topic, 1, 1, &[(key, "true")])
+        .create_topic(&topic, 1, 1, &[(key, "7654321")])
         .await;
     produce(source, &topic, 0, &records(1, 5)).await;
     produce(destination, &topic, 0, &records(2, 3)).await;
     let policy = "[mirror.policy]\non_divergence = \"recreate\"\nrescue = false";
     let from = source.bootstrap();
     let to = destination.bootstrap();
-    let mut daemon = Daemon::start(&config(&from, &to, &[&topic], policy));
+    let file =
+        config(&from, &to, &[&topic], policy).set_list("mirror.topics.config_exclude", &[key]);
+    let mut daemon = Daemon::start(&file);
     daemon.wait_logged(&["destination topic recreated"]).await;
     wait_in(&mut daemon, &topic, 0, "MIRRORING").await;
     let configs = destination.describe_config(&ConfigOf::Topic(topic)).await;
-    assert_eq!(configs[key], "true");
+    assert_eq!(configs[key], "7654321");
 }

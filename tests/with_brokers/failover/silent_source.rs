@@ -4,6 +4,7 @@
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::unique;
+use crate::support::operate::ONE_REPLICA;
 use crate::support::operate::done;
 use crate::support::pairs::proxied_pair;
 use crate::support::producer::records;
@@ -117,6 +118,7 @@ async fn a_failover_copies_from_a_source_that_just_returned_and_counts_the_missi
         let found = read_all(&destination.direct_bootstrap(), topic, "read_committed").await;
         assert_eq!(found.len(), copied, "{topic}");
         let mut warned = daemon.log_lines_with(&["WARN", "stopping", topic]);
+        warned.retain(|line| !line.contains(ONE_REPLICA));
         // That command came before the source counted as down, so it also waited for new partitions.
         warned.retain(|line| topic != dead || !line.contains("new source partitions"));
         assert_eq!(warned.len(), usize::from(missing.is_some()), "{warned:#?}");

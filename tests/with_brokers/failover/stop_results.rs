@@ -103,7 +103,7 @@ async fn a_failover_waits_for_a_recently_reachable_source_and_reports_the_missin
     let (code, result) = stop(&mut daemon, halted, &[]).await;
     assert_eq!(
         (code, bounds(&result["loss"])),
-        (0, json!([40, 40])),
+        (5, json!([40, 40])),
         "{result}"
     );
 

@@ -8,6 +8,7 @@ use crate::support::HANG;
 use crate::support::daemon::{Daemon, config};
 use crate::support::groups::{commit, commit_as, member, offset};
 use crate::support::kafka::{shared_pair, unique};
+use crate::support::operate::ONE_REPLICA;
 use crate::support::operate::{done, operate, refused, text};
 use crate::support::producer::{Load, every_partition, records};
 use crate::support::settings::Settings;
@@ -15,6 +16,16 @@ use crate::support::steps::{arrives, end_of, grow, produce, restart, start, wait
 use crate::support::transactions::EmptyTransaction;
 
 const SWITCH: [&str; 5] = ["switch", "--mirror", "test", "--all", "--yes"];
+
+/// The shared clusters have one broker and no authorizer.
+fn assert_warns_only_about_the_clusters(printed: &str) {
+    let warnings = Vec::from_iter(printed.lines().filter(|line| line.contains("WARNING")));
+    let [fence, epochs] = warnings[..] else {
+        panic!("{printed}");
+    };
+    assert!(fence.ends_with("it has no authorizer"), "{printed}");
+    assert!(epochs.contains(ONE_REPLICA), "{printed}");
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_switch_copies_new_partitions_new_topics_and_the_final_consumer_offsets() {
@@ -44,7 +55,7 @@ async fn a_switch_copies_new_partitions_new_topics_and_the_final_consumer_offset
     ] {
         assert!(printed.contains(words), "{printed}");
     }
-    assert!(!printed.contains("WARNING"), "{printed}");
+    assert_warns_only_about_the_clusters(&printed);
     assert_eq!(offset(destination, &group, &old, 1).await, Some(4));
     arrives(source, destination, &[&old, &new]).await;
     produce(destination, &new, 0, &records(4, 1)).await;
@@ -150,7 +161,7 @@ async fn a_switch_waits_for_the_marker_of_a_transaction_without_records() {
     let output = output.unwrap().unwrap();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let printed = text(&output.stdout);
-    assert!(!printed.contains("WARNING"), "{printed}");
+    assert_warns_only_about_the_clusters(&printed);
     assert_eq!(end_of(destination, &topic).await, 6);
     arrives(source, destination, &[&topic]).await;
 }

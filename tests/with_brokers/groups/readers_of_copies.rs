@@ -201,7 +201,8 @@ async fn status_lists_the_groups_whose_offsets_an_acl_prevents_from_syncing_back
     let mut at_b = Daemon::start(&format!(
         "{}[destination.security]\nprotocol = 'SASL_PLAINTEXT'\nsasl_mechanism = 'PLAIN'\n\
          username = 'mirror'\npassword_file = {:?}\n",
-        one_direction(&of_a, &b.bootstrap(), &topic, "prefix = 'a.'"),
+        one_direction(&of_a, &b.bootstrap(), &topic, "prefix = 'a.'")
+            .set("mirror.policy.fence_standby", false),
         secret_file(b.directory(), PASSWORD)
     ));
     let copy = format!("b.{topic}");

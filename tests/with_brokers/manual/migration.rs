@@ -408,7 +408,7 @@ mod long {
 
         for (wave, team) in TEAMS.into_iter().enumerate() {
             let topics = team.topics.join(",");
-            let switch = format!("truemirror switch --to new --topics {topics} --fence --yes");
+            let switch = format!("truemirror switch --to new --topics {topics} --yes");
             migration
                 .move_team(wave, async |terminal| terminal.enter(&switch).await)
                 .await;
@@ -449,7 +449,7 @@ mod long {
             old, new, terminal, ..
         } = &migration;
         terminal
-            .enter("truemirror switch --to new --topics orders --fence --yes")
+            .enter("truemirror switch --to new --topics orders --yes")
             .await;
 
         // The test is a superuser, so the write fence does not stop it.
@@ -496,9 +496,7 @@ mod long {
         let records = read_all(&new.kafka.direct_bootstrap(), "orders", "read_committed").await;
         assert_eq!(records.len(), FIRST_RECORDS + 2, "{records:#?}");
 
-        terminal
-            .enter("truemirror switch --to new --fence --yes")
-            .await;
+        terminal.enter("truemirror switch --to new --yes").await;
         for team in TEAMS {
             migration.revoke(team).await;
         }

@@ -76,6 +76,10 @@ async fn fail_over_and_fail_back(lent: &LentPair, policy: impl FnOnce(String) ->
     let mut page = Page::read(PAGE);
 
     let switch = page.step("switch");
+    // east is healthy, so only an aborted switch allows the failover.
+    terminal
+        .enter("! truemirror switch --mirror east-to-west --all --yes --timeout 1ms")
+        .await;
     terminal.confirm(&page.step("failover")).await;
     wait_config(west, topic, "retention.ms", RETENTION).await;
     produce(east, topic, 0, &records(2, 5)).await;

@@ -58,9 +58,7 @@ mod long {
         west.start_truemirror(terminal, "truemirror run --site west");
         east.start_truemirror(terminal, "truemirror run --site east");
         terminal.wait_for("truemirror status").await;
-        terminal
-            .enter("truemirror switch --to west --fence --yes")
-            .await;
+        terminal.enter("truemirror switch --to west --yes").await;
         terminal.wait_for("truemirror status").await;
         pair.check_bystander().await;
     }
@@ -126,9 +124,7 @@ async fn switch(pair: &SecuredPair) {
 
 async fn switch_back(SecuredPair { terminal, .. }: &SecuredPair) {
     terminal.wait_for("truemirror status").await;
-    terminal
-        .enter("truemirror switch --to east --fence --yes")
-        .await;
+    terminal.enter("truemirror switch --to east --yes").await;
     terminal
         .wait_for("truemirror status | grep 'are in sync'")
         .await;

@@ -219,7 +219,7 @@ mod long {
                 .wait_for("truemirror switch --to new --dry-run")
                 .await;
             self.terminal
-                .enter("truemirror switch --to new --fence --yes")
+                .enter("truemirror switch --to new --yes")
                 .await;
 
             self.shop.produce_up_to(2 * RECORDS_ON_OLD);

@@ -58,7 +58,7 @@ async fn the_log_shows_commands_role_changes_and_divergence_repairs_but_no_recor
 
     produce(source, &topic, 0, &records(2, 3)).await;
     produce(destination, &topic, 0, &records(3, 3)).await;
-    done(&mut daemon, &["start", "--topics", &topic]).await;
+    done(&mut daemon, &["start", "--topics", &topic, "--yes"]).await;
     daemon.wait_logged(&["repair ends", "site=\"us\""]).await;
 
     assert_eq!(

@@ -176,12 +176,27 @@ async fn an_idle_mirror_sends_few_requests_and_uses_little_cpu() {
         "",
     );
     // The default would be 30 s; the deletion is to be found sooner.
-    let text = text.set("mirror.metadata_refresh_interval", "5s");
+    let text = text.set("mirror.metadata_refresh_interval", "10s");
     let mut daemon = Daemon::start(&text);
     for index in 0..2 {
         wait_mirrored(&mut daemon, &idle, index).await;
         wait_mirrored(&mut daemon, &deleted, index).await;
     }
+    // A new standby first uses up producer IDs, unless an earlier test has done that.
+    eventually!(
+        "the producer IDs are apart",
+        [status = operate(&mut daemon, &["status"]).await],
+        String::from_utf8_lossy(&status.stdout).contains("No action needed")
+    );
+    poll_until("the standby has its reserve of IDs", async || {
+        destination.proxy().reset_counts();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let requests: u64 = destination.proxy().all_requests().values().sum();
+        (requests < 100)
+            .then_some(())
+            .ok_or_else(|| requests.to_string())
+    })
+    .await;
     assert_quiet(&daemon, source, destination, "idle").await;
     source.delete_topic(&deleted).await;
     eventually!(

@@ -64,13 +64,13 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     source.proxy().set_mode_of_all(Mode::Refuse);
     let is_gone = |status: &serde_json::Value| status["mirrors"][0]["source"]["reachable"] == false;
     daemon.wait_until("the source is gone", is_gone).await;
-    let page = shows(&mut daemon, "0 of 2 partitions are mirroring", "1 WAITING").await;
+    shows(&mut daemon, "0 of 2 partitions are mirroring", "1 WAITING").await;
     // The listener's port is assigned by the operating system.
     let failover = "truemirror failover --mirror test --all --server 127.0.0.1:";
-    let commands = commands(&page);
-    assert!(
-        commands.iter().any(|command| command.starts_with(failover)),
-        "{commands:?}"
+    eventually!(
+        "the page offers the failover",
+        [commands = commands(&shows(&mut daemon, "0 of 2 partitions", "1 WAITING").await)],
+        commands.iter().any(|command| command.starts_with(failover))
     );
 }
 

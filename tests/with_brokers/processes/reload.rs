@@ -121,7 +121,9 @@ async fn a_reload_adds_changes_and_removes_a_mirror_without_disturbing_the_other
 
     // The first mirror was never disturbed: its partition was started only once.
     assert_eq!(begun(&mut daemon).await, 1.0);
-    assert_eq!(daemon.warnings(), Vec::<String>::new());
+    let warnings = daemon.warnings();
+    let is_unselected = |line: &String| line.contains("does not select") && line.contains(&wider);
+    assert!(warnings.iter().all(is_unselected), "{warnings:#?}");
     end(&mut daemon).await;
 }
 
@@ -206,7 +208,7 @@ async fn wait_retention(cluster: &KafkaCluster, topic: &str, wanted: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_topic_excluded_by_a_reload_is_stopped_and_becomes_writable() {
+async fn a_topic_excluded_by_a_reload_becomes_writable_if_on_unselected_is_stop() {
     const PARTITIONS: i32 = 4;
     let (source, destination) = shared_pair().await;
     let [kept, left] = ["kept", "left"].map(|name| unique(&format!("exclude-{name}")));
@@ -218,7 +220,8 @@ async fn a_topic_excluded_by_a_reload_is_stopped_and_becomes_writable() {
             produce(source, topic, index, &records(1, 20)).await;
         }
     }
-    let text = config(&source.bootstrap(), &destination.bootstrap(), &topics, "");
+    let text = config(&source.bootstrap(), &destination.bootstrap(), &topics, "")
+        .set("mirror.topics.on_unselected", "stop");
     let mut sidecars = ["one", "other"].map(|name| Daemon::start(&member(&text, name, "")));
     for daemon in &mut sidecars {
         daemon
@@ -287,14 +290,22 @@ async fn a_topic_excluded_while_the_daemon_was_down_stays_read_only_until_stoppe
     });
     daemon.start_again();
     daemon
-        .wait_logged(&["INFO", "stays read-only", &left])
+        .wait_logged(&["WARN", "stays read-only", &left])
         .await;
     produce(source, &left, 0, &records(2, 20)).await;
     produce(source, &kept, 0, &records(2, 20)).await;
     arrives(source, destination, &[&kept]).await;
     assert_eq!(end_of(destination, &left).await, 20);
     wait_retention(destination, &left, "-1").await;
-    let stop = ["stop", "--mirror", "test", "--topics", &left, "--yes"];
+    let stop = [
+        "stop",
+        "--mirror",
+        "test",
+        "--topics",
+        &left,
+        "--yes",
+        "--wait=false",
+    ];
     done(&mut daemon, &stop).await;
     wait_all(&mut daemon, &left, 1, "STOPPED").await;
     wait_retention(destination, &left, "123456789").await;

@@ -158,7 +158,11 @@ async fn a_process_frozen_while_mirroring_is_being_stopped_appends_nothing_when_
     all_flow(destination, &topic).await;
     signal(zombie.pid().unwrap(), "STOP");
     wait_shared(&mut [(&mut other, 12)]).await;
-    done(&mut other, &["stop", "--mirror", "test", "--all", "--yes"]).await;
+    done(
+        &mut other,
+        &["stop", "--mirror", "test", "--all", "--yes", "--wait=false"],
+    )
+    .await;
     other
         .wait_until("all STOPPED", |status| count(status, "STOPPED") == 12)
         .await;

@@ -176,7 +176,13 @@ mod long {
             topic.clone(),
             Arc::clone(&stop),
         ));
-        let mut daemon = start(source, destination, &[&topic]);
+        let overlap = "[mirror.append]\noverlap = true";
+        let mut daemon = Daemon::start(&config(
+            &source.bootstrap(),
+            &destination.bootstrap(),
+            &[&topic],
+            overlap,
+        ));
         let mut dice = StdRng::seed_from_u64(seed());
         for _ in 0..10 {
             restart_into_overlap(&mut daemon, &mut dice).await;

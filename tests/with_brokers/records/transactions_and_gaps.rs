@@ -554,7 +554,15 @@ async fn a_log_start_offset_above_the_prefix_limit_fails_before_anything_is_writ
     assert_eq!(end_of(destination, &topic).await, 0);
     // The topic was created with config overrides, and gets the source's configs once it is
     // stopped.
-    let stop = ["stop", "--mirror", "test", "--topics", &topic, "--yes"];
+    let stop = [
+        "stop",
+        "--mirror",
+        "test",
+        "--topics",
+        &topic,
+        "--yes",
+        "--wait=false",
+    ];
     done(&mut daemon, &stop).await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
     let of_topic = ConfigOf::Topic(topic);
@@ -808,7 +816,7 @@ async fn lagging_beyond_delete_retention_warns_about_missed_tombstones() {
     .await;
     arrives(source, destination, &[&topic]).await;
     crate::support::steps::end(&mut daemon).await;
-    // With `on_gap = "fail"`, the partition fails instead.
+    // `on_gap = "fail"` makes no difference.
     let other = unique("deletions-fail");
     source.create_topic(&other, 1, 1, &configs).await;
     produce(source, &other, 0, &[old("a")]).await;
@@ -819,7 +827,12 @@ async fn lagging_beyond_delete_retention_warns_about_missed_tombstones() {
     crate::support::steps::end(&mut daemon).await;
     produce(source, &other, 0, &[old("b")]).await;
     daemon.start_again();
-    wait_failed(&mut daemon, &other, 0, &["offset 1", "delete.retention.ms"]).await;
+    daemon
+        .wait_until("the doubt is shown", |status| {
+            reason(status, &other, 0).contains("missed tombstones from offset 1 onward")
+        })
+        .await;
+    arrives(source, destination, &[&other]).await;
 }
 
 // ---- our own producer

@@ -225,8 +225,10 @@ async fn mirrored(
     let extra = format!("[mirror.acls]\ninclude = [{include}]\n");
     let from = source.direct_bootstrap();
     let to = destination.direct_bootstrap();
-    let text =
-        config(&from, &to, &[&topic], &extra).set("mirror.metadata_refresh_interval", "200ms");
+    let text = config(&from, &to, &[&topic], &extra)
+        .set("mirror.metadata_refresh_interval", "200ms")
+        // The tests compare all ACLs of the destination with the synced ones.
+        .set("mirror.policy.fence_standby", false);
     let mut daemon = Daemon::start_with(&text, environment);
     arrives(source, destination, &[&topic]).await;
     wait_mirrored(&mut daemon, &topic, 0).await;

@@ -41,7 +41,8 @@ pub(crate) fn allow(topic: &str) -> Rule {
     rule((TOPIC, topic, LITERAL), "mirror", "*", WRITE, ALLOW)
 }
 
-/// Returns the configuration of a mirror of these topics that checks ACLs frequently.
+/// Returns the configuration of a mirror of these topics that checks ACLs frequently. It has no
+/// standby fence, which would deny the same writes.
 fn configured(
     source: &KafkaCluster,
     destination: &KafkaCluster,
@@ -54,6 +55,7 @@ fn configured(
     config(&from, &to, topics, extra)
         .set("mirror.metadata_refresh_interval", "500ms")
         .set("mirror.read_only", read_only)
+        .set("mirror.policy.fence_standby", false)
 }
 
 /// A producer that authenticates as `mirror`.
@@ -274,8 +276,8 @@ async fn kills_leave_no_deny_acl_behind_and_an_operators_acl_is_kept() {
     }
     let text = configured(source, destination, &[&free, &own], "acl", "");
     let mut daemon = Daemon::start(&text);
-    let stop = ["stop", "--mirror", "test", "--all", "--yes"];
-    let start = ["start", "--mirror", "test", "--all"];
+    let stop = ["stop", "--mirror", "test", "--all", "--yes", "--wait=false"];
+    let start = ["start", "--mirror", "test", "--all", "--yes"];
     for _ in 0..scaled(2, 20) {
         for _ in 0..2 {
             sleep(Duration::from_millis(dice.random_range(0..2_500))).await;
@@ -331,7 +333,8 @@ async fn a_config_reload_removes_and_recreates_the_deny_acls() {
     for topic in [&stays, &goes] {
         source.create_topic(topic, 1, 1, &[]).await;
     }
-    let text = configured(source, destination, &[&stays, &goes], "acl", "");
+    let text = configured(source, destination, &[&stays, &goes], "acl", "")
+        .set("mirror.topics.on_unselected", "stop");
     let mut daemon = Daemon::start(&text);
     wait_rules(destination, &[deny(&stays), deny(&goes)]).await;
 

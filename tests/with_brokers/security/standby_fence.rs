@@ -29,7 +29,7 @@ async fn fenced_copy(active: &KafkaCluster, standby: &KafkaCluster, topic: &str)
     let own_permission = rule(cluster, "ANONYMOUS", "*", ALL, ALLOW);
     create(standby, &[allow(topic), own_permission]).await;
 
-    let policy = "[mirror.policy]\nfence_standby = true\non_divergence = \"recreate\"";
+    let policy = "[mirror.policy]\non_divergence = \"recreate\"";
     let file = config(
         &active.direct_bootstrap(),
         &standby.direct_bootstrap(),
@@ -99,7 +99,7 @@ async fn a_superuser_fences_an_application_that_has_all_permissions() {
         &active.direct_bootstrap(),
         &standby.direct_bootstrap(),
         &[&topics[0], &topics[1]],
-        "[mirror.policy]\nfence_standby = true",
+        "",
     ));
     let fence = topics
         .each_ref()
@@ -142,7 +142,7 @@ async fn a_manual_failover_by_the_runbook_removes_the_deny_acl_and_stops_mirrori
 
     done(
         &mut daemon,
-        &["start", "--mirror", "test", "--topics", &topic],
+        &["start", "--mirror", "test", "--topics", &topic, "--yes"],
     )
     .await;
     let fence = rule((TOPIC, topic.as_str(), LITERAL), "mirror", "*", WRITE, DENY);

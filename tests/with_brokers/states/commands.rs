@@ -143,7 +143,15 @@ async fn a_stopped_topic_has_all_records_is_writable_and_gets_its_configs_back()
     );
     done(
         &mut daemon,
-        &["stop", "--mirror", "test", "--topics", &topic, "--yes"],
+        &[
+            "stop",
+            "--mirror",
+            "test",
+            "--topics",
+            &topic,
+            "--yes",
+            "--wait=false",
+        ],
     )
     .await;
     wait_in(&mut daemon, &topic, 0, "STOPPED").await;
@@ -455,7 +463,7 @@ async fn the_start_command_works_before_the_daemon_has_seen_that_the_source_topi
     produce(source, &topic, 0, &records(2, 9)).await;
     done(
         &mut daemon,
-        &["start", "--mirror", "test", "--topics", &topic],
+        &["start", "--mirror", "test", "--topics", &topic, "--yes"],
     )
     .await;
     wait_in(&mut daemon, &topic, 0, "LOG_TRUNCATION").await;

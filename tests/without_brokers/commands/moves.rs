@@ -85,7 +85,11 @@ async fn the_failover_summary_is_short_and_suggests_a_switch_unless_the_source_i
         assert!(dry_run.stdout.ends_with(facts), "{dry_run:?}");
         assert!(service.has_only_dry_runs());
 
-        let confirmed = run(server, "failover --mirror eu-to-us --all --yes").await;
+        let confirmed = run(
+            server,
+            "failover --mirror eu-to-us --all --yes --wait=false",
+        )
+        .await;
         assert!(confirmed.stderr.starts_with(facts), "{confirmed:?}");
         assert!(
             confirmed.stderr.contains("Do not start clients"),

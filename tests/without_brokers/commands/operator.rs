@@ -797,7 +797,7 @@ async fn patterns_and_all_select_only_the_topics_that_the_command_would_change()
             vec!["orders-1"],
         ),
         (
-            "promote --mirror east --all --yes",
+            "promote --mirror east --all --yes --wait=false",
             vec!["orders-1", "orders-2"],
         ),
     ] {
@@ -897,7 +897,11 @@ async fn stop_without_a_terminal_requires_yes() {
         assert!(outcome.stderr.contains(part), "{part} in {outcome:?}");
     }
     assert_eq!(service.asked(), Vec::<String>::new());
-    let outcome = run(server, "stop --mirror east --topics orders --yes").await;
+    let outcome = run(
+        server,
+        "stop --mirror east --topics orders --yes --wait=false",
+    )
+    .await;
     assert_eq!(
         (outcome.code, outcome.stdout.as_str()),
         (

@@ -200,6 +200,8 @@ fn stop_mirror_topics_matches_its_golden_bytes() {
             topics: topics(&["orders", "x"]),
             patterns: names(&["p*"]),
             raise_epochs: false,
+            epochs_timeout_ms: 0,
+            declines_epochs: false,
             switch: Default::default(),
             dry_run: true,
             state_validation_offset: -1,

@@ -11,8 +11,8 @@
 - {when: Acls, resource: Cluster, source: [], destination: [Alter]}
 - {when: Quotas, resource: Cluster, source: [DescribeConfigs], destination: [Describe, AlterConfigs]}
 - {when: CarriedCommits, resource: Originals, source: [], destination: [Read]}
-- {when: Pair, resource: Groups, source: [], destination: [Delete]}
-- {when: SharedAddress, resource: Cluster, source: [IdempotentWrite], destination: [Alter]}
+- {when: Commits, resource: Groups, source: [], destination: [Delete]}
+- {when: SameNames, resource: Cluster, source: [IdempotentWrite], destination: [Alter]}
 - {when: Repair, resource: AllGroups, source: [], destination: [Read]}
 - {when: Repair, resource: AllTransactionalIds, source: [], destination: [Describe]}
 - {when: Rescue, resource: RescueTopics, source: [], destination: [Create, Write, Read, Describe]}

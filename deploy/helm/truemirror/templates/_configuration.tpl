@@ -53,7 +53,12 @@ Helm's toToml writes the number 1 of a values file as 1.0, which truemirror refu
 {{- if not ($mirror.topics).include }}
 {{- fail (printf "mirrors.%s.topics.include is missing: name the topics to mirror" $name) }}
 {{- end }}
-{{- $table := mergeOverwrite (dict "name" $name "topics" (dict "on_unselected" "keep")) (deepCopy $mirror) }}
+{{- $defaults := dict "name" $name }}
+{{- /* Strimzi's User Operator would remove the deny ACLs of its users every two minutes. */}}
+{{- if and $.Values.strimzi.cluster (or $.Values.site (eq $.Values.strimzi.side "destination")) }}
+{{- $_ := set $defaults "policy" (dict "fence_standby" false) }}
+{{- end }}
+{{- $table := mergeOverwrite $defaults (deepCopy $mirror) }}
 {{- include "truemirror.table" (dict "header" "[[mirror]]" "path" "mirror" "table" $table) }}
 {{- end }}
 {{- end }}

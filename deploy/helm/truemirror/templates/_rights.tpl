@@ -44,11 +44,11 @@ PREFIX* or *. Strimzi 0.49 has Kafka 4, so the rights for older versions never a
   "OldMarkers" false
   "SourceGroupConfigs" true
   "GroupConfigs" true
-  "Acls" (or ($mirror.acls).include (eq (toString $mirror.read_only) "acl") ($mirror.policy).fence_standby)
+  "Acls" (or ($mirror.acls).include (eq (toString $mirror.read_only) "acl") (ne (toString ($mirror.policy).fence_standby) "false"))
   "Quotas" ($mirror.quotas).sync
   "CarriedCommits" (and $copiesCommits $prefix)
-  "Pair" (or $values.site $mirror.pair)
-  "SharedAddress" ($mirror.policy).shared_address
+  "Commits" $copiesCommits
+  "SameNames" (not $prefix)
   "Repair" (ne $repair "fail")
   "Rescue" (and (ne $repair "fail") (ne (toString ($mirror.policy).rescue) "false"))
   "Recreation" (eq $repair "recreate")

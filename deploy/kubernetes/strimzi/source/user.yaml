@@ -13,7 +13,7 @@ spec:
     type: simple
     acls:
       - resource: {type: cluster}
-        operations: [Describe, DescribeConfigs]
+        operations: [Describe, DescribeConfigs, IdempotentWrite]
       - resource: {type: group, name: "*"}
         operations: [Describe, DescribeConfigs]
       - resource: {type: topic, name: "__mirror_state"}

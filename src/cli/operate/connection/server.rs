@@ -185,7 +185,7 @@ pub enum OperateError {
     /// The file of --command-config has errors.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
-    /// `failover` or `switch` without a terminal and without `--yes`.
+    /// The command needs a confirmation, but has neither a terminal nor `--yes`.
     #[error(
         "Nothing was changed: cannot ask for confirmation without a terminal. To proceed, add --yes"
     )]

@@ -1,12 +1,13 @@
 //! `truemirror failover`, also called `stop`: stops mirroring topics so that they become writable
 //! on the destination. It shows a preview of the loss, asks for confirmation, sends the request,
-//! and optionally waits for the result. The running truemirror process, the server, decides whether
+//! and waits for the result. The running truemirror process, the server, decides whether
 //! the stop is allowed, and provides the verdict, which lists what the failover may lose.
 
 mod forecast;
 mod outside_positions;
 mod preview;
 mod question;
+mod refusal;
 mod result;
 
 use std::collections::BTreeSet;
@@ -83,6 +84,7 @@ struct End {
 pub async fn fail_over(target: &Target, flags: &FailoverFlags) -> Result<u8, OperateError> {
     let command = TopicCommand {
         raise_epochs: flags.raise_epochs,
+        epochs_timeout: flags.wait_limit.unwrap_or(target.server.timeout),
         output: Output::from_json_flag(flags.json),
         ..TopicCommand::new(Change::Failover, target, &flags.change)
     };
@@ -145,7 +147,7 @@ async fn fail_over_and_report(
 
     let names = command.clusters.names();
     let mut end = End::default();
-    if flags.wait {
+    if flags.waits() {
         end = Box::pin(command.wait(&stopping, flags, search)).await?;
     } else if !stopping.topics.is_empty() {
         stopping.warn_if_source_unreachable(names)?;
@@ -154,13 +156,13 @@ async fn fail_over_and_report(
     }
 
     if verdict.losses.iter().any(|loss| !loss.topics.is_empty()) {
-        let text = if flags.wait {
+        let text = if flags.waits() {
             findings::warnings(&command.request_verdict(VerdictUrgency::Urgent).await.losses)
         } else {
             LEFT_BEHIND.to_owned()
         };
         eprint(&text)?;
-    } else if flags.wait && !(flags.yes && stopping.was_source_unreachable) {
+    } else if flags.waits() && !(flags.yes && stopping.was_source_unreachable) {
         // Consumer offsets may have moved past the mirrored records since the first verdict, unless
         // the source was already down then.
         let mut losses = command.request_verdict(VerdictUrgency::Urgent).await.losses;
@@ -338,7 +340,7 @@ impl TopicCommand<'_> {
 
     /// False, with a message, if `--raise-epochs` has no effect on a topic.
     fn confirms_epochs(&self, outcome: &ChangeResponse) -> Result<bool, OperateError> {
-        if self.raise_epochs
+        if self.raise_epochs == Some(true)
             && let Some(message) = epochs::unconfirmed(&outcome.topics)
         {
             eprint(&message)?;
@@ -372,13 +374,7 @@ impl TopicCommand<'_> {
     /// The command line that waits for this failover to complete.
     fn repeat_command(&self, flags: &FailoverFlags) -> String {
         let command = self.clusters.command("failover", &flags.change.topics);
-        // --to implies --wait.
-        let wait = if self.clusters.is_named_pair() {
-            ""
-        } else {
-            " --wait"
-        };
-        format!("{command} --yes{wait}")
+        format!("{command} --yes")
     }
 
     /// The final message of a command that does not wait.

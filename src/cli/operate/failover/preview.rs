@@ -90,7 +90,7 @@ impl<'p> Preview<'p> {
             clusters,
             ..
         } = self.command;
-        if self.flags.raise_epochs || clusters.has_shared_address() {
+        if clusters.raises_epochs(self.flags.raise_epochs) {
             print(&Box::pin(epochs::forecast(server, mirror, selection)).await)?;
         }
         self.show_forecast()?;
@@ -133,7 +133,7 @@ impl<'p> Preview<'p> {
         }
 
         let (resolved, described) = command.resolve().await?;
-        if self.flags.raise_epochs {
+        if self.flags.raise_epochs == Some(true) {
             eprint(
                 &Box::pin(epochs::warnings(
                     command.server,
@@ -157,6 +157,15 @@ impl<'p> Preview<'p> {
             }
             found.retain(|name| !resolved.is_left_out(name));
             topics = self.moving_topics(&found);
+        }
+
+        // A failover that names a topic which is no longer mirrored undoes its deletion.
+        let is_undo = !self.losses().unmirrored.is_empty();
+        let is_exempt = topics.is_empty() || is_undo || self.flags.abandon_source;
+        if !is_exempt && self.contact() == SourceContact::Reachable {
+            command
+                .refuse_if_switchable(&self.flags.change.topics)
+                .await?;
         }
 
         let names = command.clusters.names();

@@ -277,7 +277,7 @@ impl Results {
     }
 
     /// A message if the failover is incomplete: a reachable source has more than `max_loss` records
-    /// below its last stable offset that were not mirrored.
+    /// that were not mirrored.
     pub(crate) fn missing_records_above(
         &self,
         max_loss: Option<u64>,
@@ -295,7 +295,7 @@ impl Results {
         (!owed.is_within(max_loss.unwrap_or(0))).then(|| {
             format!(
                 "{destination} is writable but incomplete: {source} is reachable and has records \
-                 from before the failover that were not mirrored ({owed}).\n\
+                 that were not mirrored ({owed}).\n\
                  Decide what to do with them before you start the clients on {destination}."
             )
         })

@@ -45,6 +45,11 @@ impl Clusters {
         self.verdict.has_shared_address
     }
 
+    /// Whether a move raises the leader epochs, given the value of `--raise-epochs`.
+    pub(crate) fn raises_epochs(&self, flag: Option<bool>) -> bool {
+        flag.unwrap_or(self.verdict.topic_prefix.is_empty())
+    }
+
     /// Whether the mirror belongs to a pair with named clusters, so that `--to` identifies it.
     pub(crate) fn is_named_pair(&self) -> bool {
         self.is_pair() && self.verdict.destination.given_name().is_some()

@@ -1,7 +1,6 @@
-//! The output for `--raise-epochs`. With this flag, a switch or failover raises the destination's
-//! leader epochs above those of the source, so that consumers can move without a restart. This file
-//! prints the forecast of the effect on such consumers, and checks that the server honored the
-//! flag. It changes nothing.
+//! A switch or failover raises the destination's leader epochs above those of the source, so that
+//! consumers can move without a restart. This file prints the forecast of the effect on such
+//! consumers, and checks that the server honored `--raise-epochs`. It changes nothing.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,6 +16,7 @@ use truemirror_wire::mirror_rpc::{
 use crate::operate::connection::server::{Server, ServerArgs};
 
 const NAMES_PER_LINE: usize = 20;
+const MOST_LINES: usize = 5;
 
 /// The forecast for each partition of the selected topics, or a line that says why there is none.
 async fn fetch(
@@ -52,6 +52,7 @@ async fn fetch(
 /// The forecast for the selected topics of a mirror, as lines with final line feeds.
 pub(crate) async fn forecast(args: &ServerArgs, mirror: &str, selection: &Selection) -> String {
     match fetch(args, mirror, selection).await {
+        Ok(partitions) if partitions.is_empty() => String::new(),
         Ok(partitions) => text(&partitions),
         Err(line) => line + "\n",
     }
@@ -164,6 +165,11 @@ fn resume_risk_lines(partitions: &[EpochForecastPartition]) -> Vec<String> {
         let names = abridged(&names, NAMES_PER_LINE);
         lines.push(format!("{topic}, partition{plural} {names}: {reason}"));
     }
+
+    if let more @ 2.. = lines.len().saturating_sub(MOST_LINES) {
+        lines.truncate(MOST_LINES);
+        lines.push(format!("and {more} more risks for running consumers"));
+    }
     lines
 }
 
@@ -177,7 +183,7 @@ pub(crate) fn unconfirmed(topics: &[MirrorTopicResult]) -> Option<String> {
     let names: Vec<&str> = topics.map(|topic| &*topic.name).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "--raise-epochs has no effect on {}: an earlier failover ran without this flag. \
+            "--raise-epochs has no effect on {}: an earlier failover did not raise them. \
              Restart the consumers once the topics are writable\n",
             abridged(&names, NAMES_PER_LINE)
         )

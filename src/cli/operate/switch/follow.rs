@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::switch::Fencing;
 use truemirror_domain::state_topic::switch::{SwitchStep, SwitchValue};
 use truemirror_kafka::network::connect::Address;
 use truemirror_kafka::network::dial::Secured;
@@ -203,17 +204,12 @@ pub(crate) fn done_text(
     } else {
         "is no longer a mirror source"
     };
-    let fence = match verdict.fences_source {
-        _ if switch.options.fence => "Its write fence (ACLs that deny Write) stays in place.",
-        Some(true) => {
-            "Writes to it will be blocked as soon as reverse mirroring starts. Keep its producers \
-             stopped."
+    let fence = match switch.options.fence {
+        Fencing::All => "Its write fence (ACLs that deny Write) stays in place.",
+        Fencing::WherePossible => {
+            "Only its topics with ACLs have a write fence, so keep its producers stopped."
         }
-        None if clusters.is_pair() => {
-            "Keep its producers stopped: it gets a write fence only if fence_standby is set at its \
-             site."
-        }
-        Some(false) | None => "It has no write fence, so keep its producers stopped.",
+        Fencing::Off => "It has no write fence, so keep its producers stopped.",
     };
 
     let topics = counted(switch.topics.len(), "topic");
@@ -242,7 +238,7 @@ pub(crate) fn aborted_text(mirror: &str, clusters: &Clusters, switch: &SwitchVal
     } else {
         "is blocked"
     };
-    let fence = if was_checked && switch.options.fence && switch.warnings.is_empty() {
+    let fence = if was_checked && switch.options.fence.is_on() && switch.warnings.is_empty() {
         " The write fence has been removed."
     } else {
         ""
@@ -295,7 +291,7 @@ pub(crate) fn unknown_outcome_text(
         last_known.step.words(last_known.options.fence)
     );
 
-    if may_have_fence || last_known.options.fence {
+    if may_have_fence || last_known.options.fence.is_on() {
         text.push_str(&format!(
             "WARNING: the write fence may block producers on {source} until a process resumes the \
              switch.\n  \
@@ -311,20 +307,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_final_message_says_that_writes_will_be_blocked_only_if_that_is_configured() {
-        for (fences_source, words) in [
-            (
-                Some(true),
-                "eu is now the standby. Writes to it will be blocked",
-            ),
-            (Some(false), "eu is now the standby. It has no write fence"),
-            (None, "only if fence_standby is set at its site"),
+    fn the_final_message_says_which_topics_have_a_write_fence() {
+        for (fence, words) in [
+            (Fencing::All, "eu is now the standby. Its write fence"),
+            (Fencing::WherePossible, "Only its topics with ACLs have"),
+            (Fencing::Off, "eu is now the standby. It has no write fence"),
         ] {
-            let verdict = SwitchVerdict {
-                fences_source,
-                ..SwitchVerdict::default()
-            };
-            let text = done_text(&Clusters::example(), &SwitchValue::default(), &verdict);
+            let mut switch = SwitchValue::default();
+            switch.options.fence = fence;
+            let text = done_text(&Clusters::example(), &switch, &SwitchVerdict::default());
             assert!(
                 text.starts_with("us is active") && text.contains(words),
                 "{text}"

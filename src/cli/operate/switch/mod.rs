@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use truemirror_domain::failover::switch::PREPARATION_LIFETIME;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::BySide;
+use truemirror_domain::state_topic::switch::{EpochRaising, Fencing};
 use truemirror_domain::state_topic::switch::{SwitchOptions, SwitchStep, SwitchValue};
 use truemirror_host::random::random;
 use truemirror_readiness::{Finding, SwitchVerdict};
@@ -188,7 +189,7 @@ impl SwitchCommand<'_> {
             self.consent.ensure_possible()?;
             return Ok(Outcome::Blocked);
         }
-        if flags.raise_epochs && flags.yes && !flags.dry_run {
+        if flags.raise_epochs == Some(true) && flags.yes && !flags.dry_run {
             eprint(&Box::pin(epochs::warnings(self.server, mirror, &self.selection)).await)?;
         }
 
@@ -214,7 +215,7 @@ impl SwitchCommand<'_> {
             if !flags.topics.all {
                 self.say(&Box::pin(self.split_warning(&result.topics)).await)?;
             }
-            if flags.raise_epochs || self.clusters.has_shared_address() {
+            if self.clusters.raises_epochs(flags.raise_epochs) {
                 self.say(&Box::pin(epochs::forecast(self.server, mirror, &self.selection)).await)?;
             }
 
@@ -254,7 +255,7 @@ impl SwitchCommand<'_> {
                 "The switch makes {destination} active{whose} clients {movement}.\n"
             ))?;
             self.consent.ensure_possible()?;
-            eprint(&self.prepared_text(flags.fence || response.has_fence))?;
+            eprint(&self.prepared_text(response.has_fence))?;
             if let Err(declined) = self
                 .consent
                 .obtain(&format!("switch to {destination}"))
@@ -452,7 +453,7 @@ impl SwitchCommand<'_> {
 
     /// Explains a switch whose `last` known record does not show it as done.
     fn end_unfinished(&mut self, last: &SwitchValue) -> Result<Outcome, OperateError> {
-        let may_have_fence = self.flags.fence || self.clusters.has_shared_address();
+        let may_have_fence = self.flags.fence != Some(false);
         let unknown = || unknown_outcome_text(self.clusters, last, may_have_fence);
         let (outcome, message) = match last.step {
             SwitchStep::GivenUp => (
@@ -542,8 +543,14 @@ impl SwitchCommand<'_> {
         let options = SwitchOptions {
             names: self.selection.names.clone(),
             patterns: self.selection.patterns.texts().map(Arc::from).collect(),
-            fence: self.flags.fence,
-            raise_epochs: self.flags.raise_epochs,
+            fence: match self.flags.fence {
+                Some(true) => Fencing::All,
+                Some(false) | None => Fencing::Off,
+            },
+            epochs: match self.flags.raise_epochs {
+                Some(true) => EpochRaising::Requested,
+                Some(false) | None => EpochRaising::Off,
+            },
             ignore_rights: self.flags.ignore_rights,
             timeout: self.server.timeout,
         };
@@ -552,6 +559,8 @@ impl SwitchCommand<'_> {
             options: SwitchOptionsFields::of(&options),
             dry_run: kind != Request::Switch,
             is_declined: matches!(kind, Request::Decline(_)),
+            declines_fence: self.flags.fence == Some(false),
+            declines_epochs: self.flags.raise_epochs == Some(false),
             ignore_rights: self.flags.ignore_rights,
             is_forwarded: false,
             preparation_id: match kind {

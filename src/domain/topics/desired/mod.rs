@@ -13,12 +13,12 @@ pub use self::identity::{TopicIdentity, compare_topic_ids};
 pub use self::new_topic::{Creation, Policy, TopicAction, creation, next_step};
 pub use self::refusals::{another_source, belongs_to_its_owner, may_be_mirrored, refused_for};
 pub use self::topic_set::{Hold, RefusedPartitions, TopicEntry, TopicGate, TopicSet};
-pub(super) use self::values::TIMESTAMP_LIMITS;
 pub(crate) use self::values::items;
 pub use self::values::{
-    ConfigChange, MAX_MESSAGE_BYTES, SourceConfigs, Values, is_copied, max_message_bytes,
-    never_copied, timestamp_limits, tombstones_kept,
+    ConfigChange, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, SourceConfigs, Values, is_copied,
+    max_message_bytes, never_copied, timestamp_limits, tombstones_kept,
 };
+pub(super) use self::values::{TIMESTAMP_LIMITS, UNCLEAN_ELECTION};
 
 #[cfg(test)]
 mod tests {

@@ -28,12 +28,18 @@ pub(crate) const TIMESTAMP_LIMITS: [&str; 3] = [
 ];
 
 pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
+pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+
+/// The configs of which a copy gets the stricter value of the two clusters.
+const DURABILITY: [&str; 2] = [MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION];
 
 /// Returns true for a config that truemirror syncs from the source. While a topic is mirrored,
 /// truemirror's own override, such as unlimited retention, can still take the place of the synced
 /// value.
 pub fn is_copied(key: &str, config_exclude: &dyn Fn(&str) -> bool) -> bool {
-    !never_copied(key) && !TIMESTAMP_LIMITS.contains(&key) && !config_exclude(key)
+    let has_own_rule = TIMESTAMP_LIMITS.contains(&key) || DURABILITY.contains(&key);
+    !never_copied(key) && !has_own_rule && !config_exclude(key)
 }
 
 /// True for configs that depend on the source cluster, and for those of tiered storage, which have

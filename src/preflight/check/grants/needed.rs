@@ -190,8 +190,8 @@ impl Direction<'_> {
             }
             When::Quotas => mirror.quotas.sync,
             When::CarriedCommits => mirror.groups.sync && !mirror.topics.filter.prefix.is_empty(),
-            When::Pair => mirror.pair.is_some(),
-            When::SharedAddress => mirror.policy.shared_address,
+            When::Commits => mirror.groups.sync,
+            When::SameNames => mirror.topics.filter.prefix.is_empty(),
             When::Repair => repairs,
             When::Rescue => repairs && mirror.policy.rescue,
             When::Recreation => self.on_divergence == OnDivergence::Recreate,
@@ -334,11 +334,11 @@ mod tests {
             "Read Describe DescribeConfigs --topic '*'",
             "Describe DescribeConfigs --group '*'",
             "Read --group truemirror-drill- prefixed",
-            "Describe DescribeConfigs --cluster",
+            "Describe DescribeConfigs IdempotentWrite --cluster",
         ];
         let destination = vec![
             "COPY --topic '*'",
-            "Read AlterConfigs DescribeConfigs --group '*'",
+            "Read Delete AlterConfigs DescribeConfigs --group '*'",
             "Describe --transactional-id '*'",
             "Alter DescribeConfigs --cluster",
         ];
@@ -357,10 +357,10 @@ mod tests {
             "COPY --topic p- prefixed",
             "Create Write Read Describe DescribeConfigs --topic __mirror_state",
             "Create Write Read Describe --topic 't.diverged.' prefixed",
-            "Read Describe AlterConfigs DescribeConfigs --group g- prefixed",
+            "Read Delete Describe AlterConfigs DescribeConfigs --group g- prefixed",
             "Read --group '*'",
             "Describe --transactional-id '*'",
-            "Describe Alter DescribeConfigs --cluster",
+            "Describe Alter DescribeConfigs IdempotentWrite --cluster",
         ];
         let found = short(more, failback, Version::Current);
         assert_eq!(found, [each.clone(), each]);
@@ -376,7 +376,7 @@ mod tests {
             "Read Describe DescribeConfigs --topic t",
             "Read Describe --topic __mirror_state",
             "Describe --transactional-id '*'",
-            "Describe Alter DescribeConfigs --cluster",
+            "Describe Alter DescribeConfigs IdempotentWrite --cluster",
         ];
         let destination = vec![
             "COPY --topic t",
@@ -426,12 +426,12 @@ mod tests {
             (
                 with(""),
                 Before3_8,
-                vec!["Describe ClusterAction DescribeConfigs --cluster"],
+                vec!["Describe Alter ClusterAction DescribeConfigs --cluster"],
             ),
             (
                 groups.to_owned(),
                 Before4,
-                vec!["Describe --group g", "Read --group g --group truemirror"],
+                vec!["Describe --group g", "Read Delete --group g"],
             ),
             (with("[mirror.acls]\ninclude = [\"*\"]\n"), Current, vec![]),
             (

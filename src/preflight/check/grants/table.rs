@@ -52,10 +52,10 @@ pub enum When {
     Quotas,
     /// The mirror has a topic prefix and syncs consumer offsets.
     CarriedCommits,
-    /// The mirror belongs to a pair.
-    Pair,
-    /// Clients use one bootstrap address for both clusters.
-    SharedAddress,
+    /// The mirror syncs consumer offsets.
+    Commits,
+    /// The mirror has no topic prefix, so running clients can follow a move.
+    SameNames,
     /// A diverged topic may be truncated or recreated, which any failback can require.
     Repair,
     /// A repair first saves the records that it removes to a rescue topic.
@@ -190,15 +190,15 @@ pub const PERMISSIONS: &[Permission] = &[
     },
     // When a group is deleted on the source, its synced offsets are removed on the destination.
     Permission {
-        when: When::Pair,
+        when: When::Commits,
         on: Resource::Groups,
         source: &[],
         destination: &[DELETE],
     },
-    // Only InitProducerId reveals which producer IDs the source hands out. Alter is needed for the
-    // ACLs that deny Read on the standby, and for leader elections.
+    // Only InitProducerId reveals which producer IDs the source hands out. Alter is needed for
+    // leader elections.
     Permission {
-        when: When::SharedAddress,
+        when: When::SameNames,
         on: Resource::Cluster,
         source: &[IDEMPOTENT_WRITE],
         destination: &[ALTER],

@@ -625,6 +625,7 @@ mod tests {
         Access {
             acls: None,
             users: Some(user.into_iter().collect()),
+            lacks_alter: false,
         }
     }
 
@@ -632,6 +633,7 @@ mod tests {
         Access {
             acls: None,
             users: None,
+            lacks_alter: false,
         }
     }
 
@@ -685,6 +687,7 @@ mod tests {
         let destination = &Access {
             acls: Some(BTreeSet::new()),
             users: None,
+            lacks_alter: false,
         };
         let source = &hiding_users();
         assert!(may_refuse_unknown_principals(BySide {

@@ -1,5 +1,5 @@
-//! The readiness rule for mirrored topics that applications can still write to on the standby,
-//! although `fence_standby` is set. It explains why the write fence is missing.
+//! The readiness rule for mirrored topics that applications can still write to on the standby.
+//! It explains why the write fence is missing.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use truemirror_domain::access::acls::Operation;
 use truemirror_domain::access::authorizer::Decision;
 use truemirror_domain::failback::planner::NoStandby;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::topics::write_fence::NO_FENCE;
 use truemirror_domain::topics::write_fence::{ClusterAcls, Identity, NAME_PRINCIPALS, denial};
 
 use crate::facts::mirror::MirrorFacts;
@@ -24,6 +25,8 @@ enum MissingFenceCause {
     /// No switch or failover has made the destination the standby for this topic, so a fence could
     /// lock out an application that belongs there.
     NoCommand,
+    /// truemirror may not create ACLs.
+    NoPermission,
     /// Nothing prevents the fence, but truemirror has not created it yet.
     NotApplied,
 }
@@ -51,6 +54,7 @@ pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -
         MissingFenceCause::UnnamedWriters,
         MissingFenceCause::NoAcl,
         MissingFenceCause::NoCommand,
+        MissingFenceCause::NoPermission,
         MissingFenceCause::NotApplied,
     ]
     .map(|missing| {
@@ -93,13 +97,26 @@ fn missing_fence_cause(
     match planned.map(|planned| planned.fence) {
         _ if writers.named.iter().all(is_denied) => None,
         Some(Err(NoStandby::NoCommand)) => Some(MissingFenceCause::NoCommand),
+        _ if facts.destination.access.value()?.lacks_alter => Some(MissingFenceCause::NoPermission),
         _ => Some(MissingFenceCause::NotApplied),
     }
 }
 
 fn finding(facts: &MirrorFacts<'_>, missing: MissingFenceCause, topics: &[Arc<str>]) -> Finding {
     let destination = facts.destination.name();
+    let text = |cause| {
+        let topics = in_words(topics);
+        format!("{destination} has no write fence for {topics}\n{cause}")
+    };
+
     let (cause, remedy) = match missing {
+        MissingFenceCause::NoPermission => {
+            let text = text("truemirror lacks Alter on the cluster".to_owned());
+            let grant = facts.destination.tools.remedy(&["Alter"], &["--cluster"]);
+            let remedy = format!("{NO_FENCE}, or {grant}");
+            return Finding::new(Severity::ActionNeeded, Code::NotFenced, text, remedy)
+                .about(topics);
+        }
         MissingFenceCause::UnnamedWriters => (
             "the ACLs do not distinguish the producers from truemirror".to_owned(),
             NAME_PRINCIPALS,
@@ -122,9 +139,5 @@ fn finding(facts: &MirrorFacts<'_>, missing: MissingFenceCause, topics: &[Arc<st
         ),
     };
 
-    let text = format!(
-        "{destination} has no write fence for {}\n{cause}",
-        in_words(topics)
-    );
-    Finding::new(Severity::Note, Code::NotFenced, text, remedy).about(topics)
+    Finding::new(Severity::Note, Code::NotFenced, text(cause), remedy).about(topics)
 }

@@ -10,6 +10,8 @@ use truemirror_coordinator::PairRecords;
 use truemirror_domain::names::abridged;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::notes::{NoteKind, kinds};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::state_topic::values::MIRROR_AGAIN;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::write_fence::KEEP_FENCE;
 
@@ -23,7 +25,7 @@ use crate::facts::mirror::MirrorFacts;
 use crate::rules::unchecked::Unchecked;
 use crate::rules::words::{dismissal, in_words};
 use crate::verdict::Finding;
-use crate::verdict::Severity::ActionNeeded;
+use crate::verdict::Severity::{ActionNeeded, Blocker};
 
 /// The maximum number of offset ranges named in one message.
 const RANGES_IN_SENTENCE: usize = 10;
@@ -101,16 +103,31 @@ fn incomplete_copies(
     task(facts, Code::IncompleteCopy, texts, &remedy)
 }
 
-fn missing_records(facts: &MirrorFacts<'_>) -> Option<Finding> {
-    let partitions = facts.states.partitions_of(facts.mirror).into_iter();
-    let texts = partitions.filter_map(|(key, value)| {
-        Some((
-            key.partition.topic,
-            value.data_loss.facts(facts.source.name())?,
-        ))
+/// A switch must not bring deleted keys back, so missed tombstones block it. The other losses only
+/// need an acknowledgement.
+fn missing_records(facts: &MirrorFacts<'_>) -> impl Iterator<Item = Finding> {
+    let mut stale = BTreeMap::new();
+    let mut others = BTreeMap::new();
+    for (key, value) in facts.states.partitions_of(facts.mirror) {
+        let is_stale =
+            value.data_loss.uncertain_from.is_some() && value.state != PartitionState::Stopped;
+        let texts = if is_stale { &mut stale } else { &mut others };
+        let text = value.data_loss.facts(facts.source.name());
+        texts.extend(text.map(|text| (key.partition.topic, text)));
+    }
+
+    let blocker = task(facts, Code::MissedDeletions, stale, "").map(|finding| Finding {
+        severity: Blocker,
+        remedy: MIRROR_AGAIN.to_owned(),
+        ..finding
     });
-    let remedy = "notify the topic owners";
-    task(facts, Code::RecordsMissing, texts.collect(), remedy)
+    let action = task(
+        facts,
+        Code::RecordsMissing,
+        others,
+        "notify the topic owners",
+    );
+    blocker.into_iter().chain(action)
 }
 
 fn expired_records(facts: &MirrorFacts<'_>) -> Option<Finding> {

@@ -46,12 +46,16 @@ fn before_failover(facts: &MirrorFacts<'_>, topics: Vec<Arc<str>>) -> Option<Fin
         in_words(&topics)
     );
     let remedy = format!(
-        "let mirroring catch up. Offset sync waits for the records only up to max_wait in \
-         [mirror.groups]\n\
-         to see why it is lagging, run: {}",
+        "let mirroring catch up. To see why it is lagging, run: {}",
         describe_command(facts)
     );
-    Some(Finding::new(Severity::Note, Code::CommitsAhead, text, remedy).about(topics))
+
+    // An operator who sets `max_wait` has accepted this risk.
+    let severity = match facts.setup.mirror.groups.max_wait {
+        Some(_) => Severity::Note,
+        None => Severity::Wait,
+    };
+    Some(Finding::new(severity, Code::CommitsAhead, text, remedy).about(topics))
 }
 
 fn after_failover(facts: &MirrorFacts<'_>, topics: Vec<Arc<str>>) -> Option<Finding> {

@@ -112,7 +112,7 @@ fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> 
         }
         Kind::OffsetAhead if facts.has_prefix() => ActionNeeded,
         Kind::UnmirroredInput if is_excluded(facts, name) => Note,
-        Kind::BatchLimit => Note,
+        Kind::BatchLimit | Kind::ProducerIds => Note,
 
         Kind::NoLeader
         | Kind::LeaderUnresponsive
@@ -133,7 +133,6 @@ fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> 
         | Kind::Config
         | Kind::Acl
         | Kind::JobFailed
-        | Kind::ProducerIds
         | Kind::FollowerMissing
         | Kind::FollowerBehind
         | Kind::UnmirroredInput => ActionNeeded,
@@ -341,8 +340,8 @@ fn remedy_of(
              producers for each move. truemirror tries again automatically"
                 .to_owned()
         }
-        Kind::ProducerIds => "truemirror advances the standby's IDs by itself. If you must move \
-                              before this message ends, stop the producers first"
+        Kind::ProducerIds => "if you move while this note is shown, restart the producers, and do \
+                              not let them follow"
             .to_owned(),
         Kind::FollowerMissing => format!(
             "start truemirror follow with a --url for {destination}. If it is running, its log \

@@ -1,24 +1,21 @@
-//! The readiness rule for mirrored topics that are less durable on the destination than on the
-//! source. Its findings include the commands that raise the replication factor and
-//! `min.insync.replicas`.
+//! The readiness rule for mirrored topics that have fewer replicas on the destination than on the
+//! source. Its finding includes the command that adds replicas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::json;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::side::BySide;
 use truemirror_domain::types::BrokerId;
-use truemirror_inventory::TopicConfig;
+
 use truemirror_kafka::admin::replication::replication_factor_of;
 
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
-use crate::rules::unchecked::{Check, Unchecked};
-use crate::rules::words::{for_command, in_words, rest_notice};
-use crate::verdict::{Finding, Severity};
 
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+use crate::rules::words::in_words;
+use crate::verdict::{Finding, Severity};
 
 /// Kafka's tool reads a reassignment only from a file.
 const PLAN_FILE: &str = "reassignment.json";
@@ -27,35 +24,11 @@ const PLAN_FILE: &str = "reassignment.json";
 /// rest.
 const REASSIGNED_AT_ONCE: usize = 50;
 
-const DURABILITY: Check = Check {
-    severity: Severity::Note,
-    subject: "min.insync.replicas",
-};
-
-/// For each topic, the value of one setting on each cluster.
+/// For each topic, its replication factor on each cluster.
 type Numbers = BTreeMap<Arc<str>, BySide<i64>>;
 
 /// The rack of each broker.
 type Racks<'r> = BTreeMap<BrokerId, Option<&'r str>>;
-
-pub(crate) fn durability_configs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<TopicConfig> {
-    let factors = replication_factors(facts, moving);
-    replicated(&factors)
-        .map(|topic| (Arc::clone(topic), MIN_INSYNC_REPLICAS))
-        .collect()
-}
-
-pub(crate) fn durability_findings(
-    facts: &MirrorFacts<'_>,
-    moving: &TopicNames,
-    unchecked: &mut Unchecked,
-) -> Vec<Finding> {
-    let factors = replication_factors(facts, moving);
-
-    let mut findings = Vec::from_iter(fewer_replicas(facts, &factors));
-    findings.extend(fewer_insync_replicas(facts, &factors, unchecked));
-    findings
-}
 
 fn replication_factors(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Numbers {
     let mut factors = Numbers::new();
@@ -79,12 +52,22 @@ fn replication_factors(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Numbers 
     factors
 }
 
-fn fewer_replicas(facts: &MirrorFacts<'_>, factors: &Numbers) -> Option<Finding> {
-    let mut lower = factors.clone();
+pub(crate) fn fewer_replicas(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Option<Finding> {
+    let mut lower = replication_factors(facts, moving);
     lower.retain(|_, factor| factor.destination < factor.source);
-    let text = less_durable(facts, "a replication factor of", &lower)?;
+    let (first, factor) = lower.first_key_value()?;
 
-    let destination = facts.destination.name();
+    let BySide {
+        source,
+        destination,
+    } = facts.names();
+    let text = format!(
+        "{} would be less durable after a switch to {destination}\n\
+         {first} has a replication factor of {} on {destination}, and {} on {source}",
+        in_words(&Vec::from_iter(lower.keys().cloned())),
+        factor.destination,
+        factor.source,
+    );
     let remedy = match reassignment(facts, &lower) {
         Some(plan) => {
             let tools = &facts.destination.tools;
@@ -101,64 +84,6 @@ fn fewer_replicas(facts: &MirrorFacts<'_>, factors: &Numbers) -> Option<Finding>
         ),
     };
     Some(Finding::new(Severity::Note, Code::LessDurable, text, remedy).about(lower.into_keys()))
-}
-
-fn fewer_insync_replicas(
-    facts: &MirrorFacts<'_>,
-    factors: &Numbers,
-    unchecked: &mut Unchecked,
-) -> Option<Finding> {
-    let lower = unchecked.each(DURABILITY, replicated(factors), |topic| {
-        let source = facts.config(Side::Source, topic, MIN_INSYNC_REPLICAS)?;
-        let destination = facts.config(Side::Destination, topic, MIN_INSYNC_REPLICAS)?;
-
-        // Do not suggest a value above the destination's replication factor, which would block all
-        // producers there.
-        let fits = factors
-            .get(topic)
-            .is_some_and(|factor| source <= factor.destination);
-        Ok((destination < source && fits).then_some(BySide {
-            source,
-            destination,
-        }))
-    });
-
-    let text = less_durable(facts, MIN_INSYNC_REPLICAS, &lower)?;
-
-    let topics: Vec<_> = lower.keys().cloned().collect();
-    let tools = &facts.destination.tools;
-    let commands = lower
-        .iter()
-        .take(for_command(&topics).len())
-        .map(|(name, minimum)| {
-            let alter = tools.topic_configs("--alter", name);
-            format!(
-                "{alter} --add-config {MIN_INSYNC_REPLICAS}={}",
-                minimum.source
-            )
-        });
-    let remedy = format!(
-        "raise it on {}:\n{}{}",
-        facts.destination.name(),
-        Vec::from_iter(commands).join("\n"),
-        rest_notice(topics.len())
-    );
-    Some(Finding::new(Severity::Note, Code::LessDurable, text, remedy).about(topics))
-}
-
-fn less_durable(facts: &MirrorFacts<'_>, setting: &str, lower: &Numbers) -> Option<String> {
-    let (first, values) = lower.first_key_value()?;
-    let topics: Vec<_> = lower.keys().cloned().collect();
-    let destination = facts.destination.name();
-
-    Some(format!(
-        "{} would be less durable after a switch to {destination}\n\
-         {first} has {setting} {} on {destination}, and {} on {}",
-        in_words(&topics),
-        values.destination,
-        values.source,
-        facts.source.name()
-    ))
 }
 
 /// Returns the JSON for `kafka-reassign-partitions.sh` that adds replicas, for the first
@@ -186,15 +111,6 @@ fn reassignment(facts: &MirrorFacts<'_>, factors: &Numbers) -> Option<String> {
     }
 
     Some(json!({"version": 1, "partitions": partitions}).to_string())
-}
-
-/// Returns the topics with several replicas on both clusters. With a single replica on either side,
-/// `min.insync.replicas` can make no difference.
-fn replicated(factors: &Numbers) -> impl Iterator<Item = &Arc<str>> {
-    let replicated = factors
-        .iter()
-        .filter(|(_, factor)| factor.source.min(factor.destination) > 1);
-    replicated.map(|(topic, _)| topic)
 }
 
 /// Extends `replicas` to the `wanted` number with the brokers whose ids follow that of the

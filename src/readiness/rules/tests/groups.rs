@@ -162,7 +162,7 @@ fn a_group_is_ready_only_if_it_would_resume_at_its_committed_offset() {
         (
             "offsets ahead of their output",
             |scene| scene.note(Note::CommitsAhead),
-            &["note commits-ahead"],
+            &["wait commits-ahead"],
         ),
     ];
     assert_cases(Scene::healthy, status, cases);

@@ -297,6 +297,11 @@ fn minor_problems_are_reported_but_do_not_block_a_switch() {
             &["task records-missing"],
         ),
         (
+            "missed tombstones",
+            |scene| scene.partition.data_loss.uncertain_from = Some(5),
+            &["obstacle missed-deletions"],
+        ),
+        (
             "expired records",
             |scene| scene.note(Note::Expired([(0, 5..9)].into())),
             &["task records-expired"],

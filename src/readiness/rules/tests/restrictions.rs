@@ -72,7 +72,11 @@ fn a_failed_acl_sync_blocks_a_switch_only_if_an_application_would_lose_access() 
                     ..Settings::default()
                 });
             },
-            &["task sync-failed", "obstacle sync-failed"],
+            &[
+                "task sync-failed",
+                "obstacle sync-failed",
+                "note not-fenced",
+            ],
         ),
     ];
     assert_cases(before_the_acl_sync, status, cases);

@@ -126,6 +126,7 @@ fn cluster(side: Side, name: &str) -> ClusterFacts {
         access: Seen::Is(Access {
             acls: None,
             users: Some(BTreeMap::new()),
+            lacks_alter: false,
         }),
     }
 }

@@ -50,11 +50,11 @@ fn with_a_shared_address_a_standby_that_consumers_can_read_needs_action() {
 }
 
 #[test]
-fn producer_ids_that_may_collide_between_clusters_need_action_but_block_no_switch() {
+fn producer_ids_that_may_collide_between_clusters_are_only_a_note() {
     let cases: &[Case] = &[(
         "no proof of the margin",
         |scene| scene.note_lasting(Kind::ProducerIds, None, Some("m")),
-        &["task producer-ids-unproved"],
+        &["note producer-ids-unproved"],
     )];
     assert_cases(Scene::healthy, status, cases);
 }

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 use truemirror_domain::types::TopicPartition;
 
-use super::remedies::{Attempts, KEYS, READER_ACLS, Usage};
+use super::remedies::{Attempts, READER_ACLS, Usage};
 use super::{Operator, POLL_PAUSE, restart};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::applications::{Numbers, numbers};
@@ -129,7 +129,7 @@ pub(in crate::journey) async fn pass_week(world: &World) {
     let keep_deleted = (!has_moves || chance(75)).then_some(KEEP_DELETED);
     for mirror in &world.mirrors {
         let mut mirror = mirror.borrow_mut();
-        mirror.keys = KEYS.to_owned();
+
         mirror.acls.get_or_insert(READER_ACLS);
         mirror.keep_deleted = keep_deleted;
         mirror.first_active = Some(world.clusters[0].bootstrap_servers().remove(0));
@@ -510,7 +510,7 @@ impl Week<'_> {
         let from = self.active.get();
         let words = format!(
             "switch --all --yes --timeout 20s{}",
-            one_of(&["", " --fence"])
+            one_of(&["", "", " --fence", " --fence=false"])
         );
         let attempts = Attempts::default();
 

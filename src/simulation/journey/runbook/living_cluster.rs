@@ -71,7 +71,8 @@ impl<'w> Operator<'w> {
         // The cluster has answered the failover by the time the command is accepted.
         let pause = millis_below(one_of(&[200, 3_000])) + Duration::from_millis(50);
         let early = RefCell::default();
-        let accepted = self.repeat_command(mirror, "stop --all --yes", Outcome::is_done);
+        let accepted =
+            self.repeat_command(mirror, "stop --all --yes --wait=false", Outcome::is_done);
         tokio::select! {
             () = self.write_for(old, Duration::MAX, pause, &early) => {}
             _ = accepted => {}

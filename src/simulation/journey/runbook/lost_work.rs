@@ -58,6 +58,8 @@ impl<'w> Operator<'w> {
         };
         mirror.borrow_mut().fill_method = None;
         mirror.borrow_mut().groups = one_of(&[
+            "",
+            "",
             r#"max_wait = "20s""#,
             r#"max_wait = "20s", interval = "3s""#,
         ]);
@@ -79,6 +81,7 @@ impl<'w> Operator<'w> {
             () = Box::pin(operator.run_until_disaster(trouble)) => {}
         }
 
+        let waits_for_all = mirror.borrow().groups.is_empty();
         let is_calm = trouble == Trouble::None && !world.is_disturbed_since(0);
         let has_died = chance(80);
         if has_died {
@@ -91,7 +94,7 @@ impl<'w> Operator<'w> {
             mirror.borrow_mut().kill_all();
         }
 
-        let words = "failover --all --yes --wait";
+        let words = "failover --all --yes";
         let stop = operator.repeat_command(mirror, words, has_stopped).await;
         let named_later = operator.topics_in_status().await;
 
@@ -108,6 +111,11 @@ impl<'w> Operator<'w> {
                 skipped.is_empty() || named_later.contains(stage.output),
                 "status does not name {} after the failover",
                 stage.output
+            );
+            assert!(
+                skipped.is_empty() || !waits_for_all || trouble != Trouble::LongTransactions,
+                "{} has passed an open transaction, and skips the orders {skipped:?}",
+                stage.group
             );
             assert!(
                 !is_calm || !is_named,

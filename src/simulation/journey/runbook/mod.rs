@@ -130,6 +130,7 @@ impl<'w> Operator<'w> {
             source: mirror.source.clone(),
             copy: mirror.destination.clone(),
             applications: &self.world.applications.borrow(),
+            follows_starts_soon: mirror.follows_starts_soon(),
         })
     }
 
@@ -357,7 +358,7 @@ impl<'w> Operator<'w> {
             .borrow_mut()
             .configure(|settings| settings.on_divergence = "recreate");
         sleep(POLL_PAUSE * 4).await;
-        let recovering = mirror.borrow().command("recover --all");
+        let recovering = mirror.borrow().command("recover --all --yes");
         recovering.await;
     }
 
@@ -650,6 +651,7 @@ impl<'w> Operator<'w> {
             source: first.borrow().source.clone(),
             copy: last.borrow().destination.clone(),
             applications: &applications,
+            follows_starts_soon: false,
         };
         let lost = chain_ends.missing();
         applications.expire(lost);
@@ -730,7 +732,7 @@ impl<'w> Operator<'w> {
         if chance(50) {
             self.stop_and_wait(&judge).await;
         } else {
-            self.repeat_command(mirror, "stop --all --yes", Outcome::is_done)
+            self.repeat_command(mirror, "stop --all --yes --wait=false", Outcome::is_done)
                 .await;
         }
         mirror.borrow_mut().has_stopped_topics = true;

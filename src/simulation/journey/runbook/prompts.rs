@@ -18,10 +18,7 @@ use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::deployment::Outcome;
 use crate::kafka::{APPLICATIONS, State};
 
-const MOVES: [&str; 2] = [
-    "switch --all --yes --timeout 20s",
-    "failover --all --yes --wait",
-];
+const MOVES: [&str; 2] = ["switch --all --yes --timeout 20s", "failover --all --yes"];
 
 impl Operator<'_> {
     /// Runs a command without its `--yes`. Time passes at the prompt, and `meanwhile` runs right

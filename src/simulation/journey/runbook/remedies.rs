@@ -21,9 +21,6 @@ use crate::chance::chance;
 use crate::journey::statements::{self, Remedy};
 use crate::kafka::Commit;
 
-/// The extra setting of both mirrors: deny writes on the standby.
-pub(super) const KEYS: &str = "policy.fence_standby = true";
-
 /// The ACLs that both mirrors sync at least.
 pub(super) const READER_ACLS: &str = "['TOPIC;t.*;*;*;User:reader.*']";
 
@@ -358,7 +355,7 @@ impl Operator<'_> {
 
     fn accept_cluster(&self, id: &str) {
         let mut mirror = self.world.mirrors[usize::from(id.starts_with('b'))].borrow_mut();
-        let keys = format!("{KEYS}\nsource.cluster_id = '{id}'");
+        let keys = format!("source.cluster_id = '{id}'");
         if mirror.keys != keys {
             mirror.keys = keys;
             mirror.configure(|_| {});

@@ -44,7 +44,7 @@ fn has_given_up(outcome: &Outcome) -> bool {
 }
 
 pub(super) fn switch_words(fences: bool) -> String {
-    let flag = if fences { " --fence" } else { "" };
+    let flag = if fences { "" } else { " --fence=false" };
     format!("switch --all --yes --timeout 20s{flag}")
 }
 
@@ -250,7 +250,7 @@ impl<'w> Operator<'w> {
     async fn switch_with_busy_producer(&self) {
         info!("the operator switches, and a producer goes on");
         let has_ended = |outcome: &Outcome| outcome.is_done() || has_given_up(outcome);
-        let words = "switch --all --yes --timeout 5s";
+        let words = "switch --all --yes --fence=false --timeout 5s";
         tokio::select! {
             () = self.write_steadily(Duration::MAX) => {}
             outcome = self.repeat_command(self.copying(), words, has_ended) => {
@@ -338,10 +338,10 @@ impl<'w> Operator<'w> {
 
         self.check_switched();
         self.await_remedy_for_fence(source, log_start).await;
-        let fenced = self.denials(source, APPLICATIONS);
+        let is_fenced = |runbook: &Self| !runbook.denials(source, APPLICATIONS).contains(&false);
         assert!(
-            fenced.iter().all(|is_denied| *is_denied == fences),
-            "after a switch with fences={fences}, the source denies writes: {fenced:?}"
+            !fences || is_fenced(self),
+            "a switch leaves the source writable"
         );
 
         self.move_applications();
@@ -350,11 +350,16 @@ impl<'w> Operator<'w> {
             self.judge_chain("right after a switch").await;
         }
         Box::pin(self.await_turn()).await;
-        assert_eq!(
-            self.denials(source, APPLICATIONS),
-            fenced,
+        assert!(
+            !fences || is_fenced(self),
             "the way back does not keep the fence"
         );
+        let has_authorizer = source.state().has_authorizer;
+        self.repeat_until_ok(async || match is_fenced(self) {
+            is_fenced if is_fenced == has_authorizer => Ok(()),
+            is_fenced => Err(format!("the new standby is fenced: {is_fenced}")),
+        })
+        .await;
 
         for cluster in [source, destination] {
             let destroyed = cluster.state().destroyed.clone();
@@ -427,7 +432,7 @@ impl<'w> Operator<'w> {
             group,
             partition,
             end,
-        } in backlogs(refusal)
+        } in backlogs(refusal, self.clusters().source)
         {
             let start = log(&mut self.clusters().destination.state(), &partition).start();
             assert!(

@@ -14,6 +14,7 @@ use truemirror_domain::state_topic::state::PartitionState::{
     self, Failed, Mirroring, Paused, Stopped,
 };
 use truemirror_domain::state_topic::switch::SwitchStep;
+use truemirror_domain::state_topic::switch::{EpochRaising, Fencing};
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::state_topic::values::{
     MirrorPartition, PartitionValue, StateKey, StateRecord, StateValue, TopicValue,
@@ -203,7 +204,8 @@ pub(super) async fn states_after_the_switch(stage: &Stage, release: Release) {
 
         let switch = mirror.switch.unwrap();
         assert_eq!(switch.step, SwitchStep::Done);
-        assert!(switch.options.fence && !switch.options.raise_epochs);
+        assert_eq!(switch.options.fence, Fencing::All);
+        assert_eq!(switch.options.epochs, EpochRaising::Off);
         // The reverse mirror has taken over the write fence.
         assert_eq!(west.topic("orders").write_fences.at_source, None);
         assert!(east.topic("orders").write_fences.taken.is_some());

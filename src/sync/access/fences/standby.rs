@@ -5,18 +5,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tokio::sync::OnceCell;
 use tokio::sync::{RwLock, RwLockWriteGuard, watch};
 use tracing::info;
 use truemirror_config::NamePatterns;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::names::abridged;
+use truemirror_domain::state_topic::values::Claim;
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::fence::{Duties, Duty, FenceKind};
 use truemirror_domain::topics::read_only::{AclAction, ReadOnlyPolicy, acl_action};
+use truemirror_domain::topics::write_fence::NO_FENCE;
 use truemirror_domain::topics::write_fence::{is_taking_over, may_take_over};
 
 use crate::access::acl_error::AclError;
 use crate::access::denials::Denials;
+use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 
 /// The maximum number of topics that a message names.
@@ -45,6 +49,8 @@ pub struct StandbyFences {
     lock: RwLock<()>,
     /// The ACLs that the sync is about to create. Their principals are fenced already.
     pub(super) announced: watch::Sender<BTreeSet<AclRule>>,
+    /// Set once the mirror may start, so that its topics share one check.
+    admitted: OnceCell<()>,
 }
 
 impl StandbyFences {
@@ -55,7 +61,47 @@ impl StandbyFences {
             settings,
             lock: RwLock::new(()),
             announced: watch::Sender::default(),
+            admitted: OnceCell::new(),
         }
+    }
+
+    /// Keeps a new mirror from starting if it lacks the permission to fence its standby. A mirror
+    /// that has run goes on, because a standby without a fence is better than a stale one.
+    pub(crate) async fn admit_mirror(&self) -> Result<(), AclError> {
+        let check = async || {
+            let MirrorContext {
+                mirror,
+                states,
+                destination,
+                ..
+            } = &self.context;
+            if !self.settings.denies_producers || destination.tools().has_iam() {
+                return Ok(());
+            }
+
+            let has_started = |record: &TopicValue| record.claim != Some(Claim::First);
+            let theirs = states
+                .pairing(mirror)
+                .map(|pairing| pairing.records().their_topics());
+            let ours = states.model().all_topics(mirror);
+            if ours
+                .values()
+                .chain(theirs.iter().flat_map(BTreeMap::values))
+                .any(has_started)
+            {
+                return Ok(());
+            }
+
+            match self.denials().require_alter().await {
+                Err(AclError::Round(RoundError::Failed(cause))) => Err(AclError::failed(format!(
+                    "mirroring does not start, because truemirror cannot fence {}. {NO_FENCE}, or \
+                     fix this: {cause}",
+                    destination.name()
+                ))),
+                outcome => outcome,
+            }
+        };
+        self.admitted.get_or_try_init(check).await.copied()
     }
 
     pub(crate) async fn exclusive_lock(&self) -> RwLockWriteGuard<'_, ()> {

@@ -423,8 +423,8 @@ impl OffsetCopy {
         });
     }
 
-    /// Deletes synced offsets that have disappeared from the source, if the mirror has a reverse
-    /// mirror. It does nothing after a failed request, because `at_source` is then incomplete, and
+    /// Deletes synced offsets that have disappeared from the source. It does nothing
+    /// after a failed request, because `at_source` is then incomplete, and
     /// a missing offset proves nothing.
     async fn follow_deletions(
         &mut self,
@@ -433,7 +433,7 @@ impl OffsetCopy {
         records: &RoundRecords,
         stats: &mut RoundStats,
     ) {
-        if stats.failed > 0 || self.context.states.pairing(&self.context.mirror).is_none() {
+        if stats.failed > 0 {
             return;
         }
 

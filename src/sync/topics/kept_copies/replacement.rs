@@ -18,6 +18,7 @@
 //! The write that follows them succeeds only if no failover has removed the note, and this process
 //! still coordinates the mirror.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -246,6 +247,7 @@ async fn rescue_parts(
         source_topic_id: copy.note.ids.source,
         destination_topic_id: copy.note.ids.destination,
         partitions: count(&listed),
+        stale_below: BTreeMap::new(),
         rescue_topic: Arc::clone(rescue_topic),
         replication_factor: choose_replication_factor(
             &context.destination,

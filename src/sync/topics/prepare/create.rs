@@ -47,6 +47,8 @@ pub(crate) async fn prepare(
     source_topic_id: TopicId,
     was_refused: bool,
 ) -> Result<Ready, StepError> {
+    Box::pin(context.fences.admit_mirror()).await?;
+
     match step {
         TopicAction::Create => {
             create(context, topic, partitions, source_topic_id, was_refused).await?

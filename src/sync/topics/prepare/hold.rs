@@ -16,10 +16,14 @@ use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::batch_limit::capped;
 use truemirror_domain::topics::configs::to_be_held;
+use truemirror_domain::topics::desired::Values;
 use truemirror_domain::topics::desired::{
     ConfigChange, Hold, held_configs, max_message_bytes, restored_configs, tombstones_kept,
 };
+use truemirror_domain::topics::durability::stricter_values;
 use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::admin::AlterMode;
+use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::admin::{topic_configs, with_defaults_of};
 use truemirror_kafka::cluster::Lane;
@@ -30,6 +34,7 @@ use truemirror_wire::error_code::ErrorCode;
 use super::compaction::{note_compaction, note_end_of_compaction};
 use super::hand_over::{take_over, wait_for_take_over};
 use super::overrides;
+use crate::configs::alter::alter;
 use crate::jobs::polls::{PAUSES, Polls};
 use crate::jobs::source_topics::is_same;
 use crate::topics::context::Context;
@@ -233,6 +238,13 @@ async fn hold(
     }
 
     let applied = overrides::apply(context, &connection, topic, &destination, missing).await?;
+    let configs = BySide {
+        source: &source.effective,
+        destination: &destination.effective,
+    };
+    let stricter = stricter_values(configs, replication_factor_of(&copy));
+    tighten(context, &connection, topic, stricter).await?;
+
     let awaited = Awaited {
         source: &original,
         recorded: &recorded,
@@ -268,6 +280,26 @@ async fn hold(
         max_message_bytes,
         tombstones_kept: tombstones_kept(&source.effective),
     })
+}
+
+/// Makes a new copy as durable as its original, because the source can die before the first config
+/// sync. That sync reports a value that the destination rejects.
+async fn tighten(
+    context: &Context,
+    connection: &Connection,
+    topic: &Arc<str>,
+    mut values: Values,
+) -> Result<(), StepError> {
+    values.retain(|key, _| !context.excludes(key));
+    if values.is_empty() {
+        return Ok(());
+    }
+
+    let changes = values.into_iter().map(|(key, value)| (key, Some(value)));
+    let changes = [(Arc::clone(topic), changes.collect())];
+    let timeout = context.request_timeout;
+    alter(connection, &changes, AlterMode::Apply, timeout).await?;
+    Ok(())
 }
 
 fn not_held(context: &Context, topic: &str, cause: &str) -> StepError {

@@ -1,5 +1,5 @@
 //! When a repair deletes and recreates a destination topic, this file preserves the configs that
-//! belong to the destination and are never synced from the source, such as `min.insync.replicas`.
+//! belong to the destination and are not simply copied from the source, such as `min.insync.replicas`.
 //! They are saved in the topic's state record before the deletion, and applied to the new topic.
 //! The caller deletes and creates the topic.
 
@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use tracing::warn;
 use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::topics::desired::MIN_INSYNC_REPLICAS;
 use truemirror_domain::topics::desired::{ConfigChange, Values, held_configs, is_copied};
 use truemirror_kafka::admin::{NewTopic, creatable_topic, topic_configs};
 use truemirror_kafka::cluster::Lane;
@@ -15,8 +16,6 @@ use truemirror_kafka::network::connection::Connection;
 use crate::topics::context::Context;
 use crate::topics::describe::destination_configs;
 use crate::topics::step_error::StepError;
-
-const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// True for a config that must survive the recreation, because the destination's administrator sets
 /// it and it is not synced. Lists of throttled replicas are dropped, because they refer to the old

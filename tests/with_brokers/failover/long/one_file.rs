@@ -202,11 +202,7 @@ async fn live() {
         } else {
             let end = end_of(active, "orders").await;
             commit(active, "g", &[("orders", 0, end)], "").await;
-            run(
-                directory,
-                &format!("truemirror switch --to {to} --fence --yes"),
-            )
-            .await;
+            run(directory, &format!("truemirror switch --to {to} --yes")).await;
             assert_eq!(offset(standby, "g", "orders", 0).await, Some(end));
             for topic in &topics {
                 assert_eq!(

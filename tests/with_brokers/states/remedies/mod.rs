@@ -118,7 +118,7 @@ async fn a_redeployed_mirror_leaves_the_stopped_topics_of_a_deleted_one_alone() 
         })
         .await;
     assert_eq!(end_of(destination, &topic).await, end + 7);
-    done(&mut daemon, &start).await;
+    done(&mut daemon, &[&start[..], &["--yes"]].concat()).await;
     wait_mirrored(&mut daemon, &topic, 0).await;
     assert_equal(&from, &to, &[&topic], &CheckOptions::default()).await;
 }

@@ -22,7 +22,7 @@ use truemirror_domain::topics::write_fence::denial;
 use truemirror_domain::types::{TopicId, TopicPartition};
 
 use super::Operator;
-use super::remedies::{Attempts, KEYS, READER_ACLS, Usage};
+use super::remedies::{Attempts, READER_ACLS, Usage};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::applications::{Numbers, numbers};
 use crate::journey::judge::Judge;
@@ -103,7 +103,7 @@ async fn begin(world: &World) -> Life<'_> {
     let keep_deleted = chance(50).then_some(Duration::from_secs(20));
     for mirror in &world.mirrors {
         let mut mirror = mirror.borrow_mut();
-        mirror.keys = KEYS.to_owned();
+
         mirror.acls.get_or_insert(READER_ACLS);
         mirror.keep_deleted = keep_deleted;
         mirror.is_installed = has_one_file;
@@ -503,7 +503,7 @@ impl<'w> Life<'w> {
         let words = format!(
             "switch --yes --timeout 20s {}{}",
             only.map_or_else(|| "--all".to_owned(), |name| format!("--topics {name}")),
-            one_of(&["", " --fence"])
+            one_of(&["", "", " --fence", " --fence=false"])
         );
 
         let judge = self.judge(1 - to, "at a switch");
