@@ -42,8 +42,11 @@ class Application:
         # The time and the offset of each accepted record.
         self.writes: dict[str, list[tuple[float, int]]] = {topic: [] for topic in self.topics}
         self.is_stopped = threading.Event()
-        self.threads = [threading.Thread(target=self.write, args=[site.application()], daemon=True),
-                        threading.Thread(target=self.consume, args=[site.application(), groups], daemon=True)]
+        # Each broker gets every request, and only the leader or the coordinator accepts it.
+        self.threads = []
+        for port in site.cluster.sasl_ports:
+            self.threads += [threading.Thread(target=self.write, args=[site.application(port)], daemon=True),
+                             threading.Thread(target=self.consume, args=[site.application(port), groups], daemon=True)]
         for thread in self.threads:
             thread.start()
 
@@ -223,8 +226,8 @@ def measure_size(options: Namespace, directory: Path, topics: list[str], case_na
     programs = build(options)
     directory.mkdir()
     pair = SecuredPair(options, directory, programs["truemirror"], is_distant="distant" in case_names)
-    created, _ = broker_alone(pair.active.admin(), topics)
-    commit(pair.active.admin(), topics, 0)
+    created, _ = broker_alone(pair.active.admin(), topics, options.brokers)
+    commit(pair.active.admin(), topics, 0, tuple(map(Client, pair.active.cluster.ports[1:])))
 
     begun = time.monotonic()
     pair.run(programs[options.only[0]])
@@ -264,6 +267,7 @@ def measure_size(options: Namespace, directory: Path, topics: list[str], case_na
 
 
 def measure(options: Namespace, directory: Path) -> None:
+    assert options.brokers == 1 or "distant" not in options.cases, "the case distant needs --brokers 1"
     small_cases = ["switch", "distant"] if "distant" in options.cases else [case for case in options.cases if case == "switch"]
     large_cases = [case for case in options.cases if case != "distant"]
     small_topics, large_topics = topic_names(options.partitions // 10), topic_names(options.partitions)

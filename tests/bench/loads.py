@@ -37,7 +37,7 @@ def array(items: list[bytes]) -> bytes:
     return struct.pack(">i", len(items)) + b"".join(items)
 
 
-def broker_alone(client: Client, topics: list[str]) -> tuple[float, float]:
+def broker_alone(client: Client, topics: list[str], replicas: int = 1) -> tuple[float, float]:
     """The seconds to create and write these topics, and to remove their held configs."""
     def call(api: int, version: int, items: list[bytes], end: bytes) -> None:
         for at in range(0, len(items), TOPICS_AT_ONCE):
@@ -48,7 +48,9 @@ def broker_alone(client: Client, topics: list[str]) -> tuple[float, float]:
 
     begin, batch = time.monotonic(), small_batch()
     configs = array([text(key) + text(value) for key, value in HELD.items()])
-    call(19, 2, [text(name) + struct.pack(">ihi", WIDTH, 1, 0) + configs for name in topics], struct.pack(">ib", 60_000, 0))
+    brokers = array([struct.pack(">i", broker + 1) for broker in range(replicas)])
+    led_by_first = struct.pack(">ih", -1, -1) + array([struct.pack(">i", index) + brokers for index in range(WIDTH)])
+    call(19, 2, [text(name) + led_by_first + configs for name in topics], struct.pack(">ib", 60_000, 0))
     records = array([struct.pack(">ii", index, len(batch)) + batch for index in range(WIDTH)])
     for topic in topics:
         wait_until(topic, DEADLINE, lambda name=topic: min(client.high_watermarks(name, range(WIDTH)).values()) == 0, 0.01)
@@ -60,14 +62,14 @@ def broker_alone(client: Client, topics: list[str]) -> tuple[float, float]:
     return created - begin, time.monotonic() - created
 
 
-def commit(client: Client, topics: list[str], offset: int) -> None:
+def commit(client: Client, topics: list[str], offset: int, other_brokers: tuple[Client, ...] = ()) -> None:
     """Five groups for every two topics."""
     partitions = array([struct.pack(">iq", index, offset) + text("") for index in range(WIDTH)])
     client.call(10, 0, text("g"))
     for group in range(len(topics) * 5 // 2):
         own = array([text(topics[(group * WIDTH + step) % len(topics)]) + partitions for step in range(WIDTH)])
         request = text(f"g{group}") + struct.pack(">ihq", -1, 0, -1) + own
-        wait_until("a commit", DEADLINE, lambda body=request: client.call(8, 2, body).data.endswith(b"\0\0"), 0.1)
+        wait_until("a commit", DEADLINE, lambda body=request: any(one.call(8, 2, body).data.endswith(b"\0\0") for one in (client, *other_brokers)), 0.1)
 
 
 def topic_names(partitions: int) -> list[str]:

@@ -321,7 +321,7 @@ def idle(options, directory):
     wait_until("a dead source", DEADLINE, lambda: "cluster cannot be reached" in log.read_text(), 0.1)
     say(f"truemirror finds the source dead after {time.monotonic() - begin:.1f} s")
     begin = time.monotonic()
-    pair.command("truemirror", "stop", "--all", "--yes")
+    pair.command("truemirror", "stop", "--all", "--yes", "--wait=false")
     seconds_until(process, log, "stopped", count)
     fenced = time.monotonic() - begin
     seconds_until(process, log, RESTING, count)

@@ -48,15 +48,17 @@ def create_acls(client: Client, acls: list[bytes]) -> None:
 class Site:
     def __init__(self, name: str, options: Namespace, kafka: Path, directory: Path) -> None:
         self.name, self.link = name, Link()
-        self.cluster = Cluster(name, 1, kafka, directory, BROKER_LINES, links=[self.link], heap=f"{options.heap}g", sasl=True)
+        links = [self.link] if options.brokers == 1 else []
+        lines = f"{BROKER_LINES}default.replication.factor={options.brokers}\n"
+        self.cluster = Cluster(name, options.brokers, kafka, directory, lines, links=links, heap=f"{options.heap}g", sasl=True)
         self.config, self.log = directory / f"{name}.toml", directory / f"{name}.log"
         self.process: subprocess.Popen[bytes] | None = None
 
     def admin(self) -> Client:
         return Client(self.cluster.ports[0])
 
-    def application(self) -> Client:
-        client = Client(self.cluster.sasl_ports[0])
+    def application(self, port: int) -> Client:
+        client = Client(port)
         client.call(17, 1, text("PLAIN"))
         login = f"\0application\0{PASSWORD}".encode()
         client.call(36, 0, struct.pack(">i", len(login)) + login)
@@ -102,6 +104,7 @@ source.bootstrap_servers = "127.0.0.1:{east}"
 source.security.properties_file = "{self.directory}/login.properties"
 topics.include = "team-.*"
 acls.include = ["TOPIC", "GROUP", "TRANSACTIONAL_ID"]
+# The default since 0.8.0.
 policy.fence_standby = true
 
 [site.{site.name}]

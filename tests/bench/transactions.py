@@ -96,7 +96,7 @@ class LiveCopy:
                 return f"BEHIND by {written - copied} of {written} offsets {waited:.0f} s after the load; not stopped and not compared"
             time.sleep(LOOK_SECONDS)
 
-        self.pair.command(self.name, "stop", "--all", "--yes", "--wait")
+        self.pair.command(self.name, "switch", "--all", "--yes")
         self.pair.expect_equal(self.topic)
         return f"complete {waited:.1f} s after the load; the copy is equal"
 

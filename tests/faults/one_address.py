@@ -59,7 +59,7 @@ class Moves:
 
         self.workload = Workload("tm", self.tools, directory)
         self.workload.group_pattern = "tm-.*"
-        settings = f"policy.shared_address = {str(has_setting).lower()}\npolicy.fence_standby = true\n"
+        settings = f"policy.shared_address = {str(has_setting).lower()}\n"
         self.truemirror = Truemirror(programs.truemirror, self.workload, self.east, self.west, directory, settings)
 
         self.address = SharedAddress(self.truemirror, directory)

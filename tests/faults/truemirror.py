@@ -101,7 +101,7 @@ http.bind = "127.0.0.1:{http_port}"
     def switch(self, standby: Site) -> Claim:
         self.wait_until_ready(standby)
         gap = self.gap_offsets(standby)
-        self.command(standby, "switch", "--to", standby.name, "--fence", "--yes")
+        self.command(standby, "switch", "--to", standby.name, "--yes")
         return Claim("`switch` exits with 0", StatedLoss(records=gap, seconds=None))
 
     def fail_over(self, standby: Site) -> Claim:
