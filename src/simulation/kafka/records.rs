@@ -20,7 +20,6 @@ use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_domain::types::{
     BrokerId, Codec, LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition,
 };
-
 use truemirror_wire::api::fetch::*;
 use truemirror_wire::api::list_offsets::*;
 use truemirror_wire::api::produce::{
