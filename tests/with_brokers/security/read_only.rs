@@ -318,8 +318,9 @@ fn reconfigure_to_recreate(daemon: &mut Daemon) {
     let text = std::fs::read_to_string(&file).unwrap();
     if !text.contains("recreate") {
         daemon.kill();
-        let text = text + "\n[mirror.policy]\non_divergence = \"recreate\"\n";
-        std::fs::write(&file, text).unwrap();
+        reconfigure(daemon, |file| {
+            file.set("mirror.policy.on_divergence", "recreate")
+        });
         daemon.start_again();
     }
 }
