@@ -128,6 +128,11 @@ async fn switch_back(SecuredPair { terminal, .. }: &SecuredPair) {
     terminal
         .wait_for("truemirror status | grep 'are in sync'")
         .await;
+
+    // west has a note until its producer IDs are ahead again. east shows it as long as it is stored.
+    terminal
+        .wait_for("truemirror status --site east | grep 'No action needed'")
+        .await;
 }
 
 async fn fail_over(
