@@ -180,9 +180,12 @@ pub(super) fn backlogs<'t>(switch: &'t Outcome, source: &Kafka) -> Vec<Backlog<'
         return Vec::new();
     }
 
-    let backlogs = switch.errors.lines().filter_map(|line| {
-        let (server, flags) = line.split_once("--reset-offsets ")?;
-        server.contains(&source.address()).then_some(())?;
+    let servers = source.bootstrap_servers();
+    let is_for_source = |line: &&str| servers.iter().any(|server| line.contains(server));
+    let for_source = switch.errors.lines().filter(is_for_source);
+
+    let backlogs = for_source.filter_map(|line| {
+        let (_, flags) = line.split_once("--reset-offsets ")?;
         let words: Vec<&str> = flags.split(' ').collect();
         let ["--group", group, "--topic", partition, "--to-offset", end] = *words.get(..6)? else {
             return None;
