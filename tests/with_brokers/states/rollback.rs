@@ -12,7 +12,7 @@ mod long {
     use crate::security::acls::{
         ALL, ALLOW, CLUSTER, DENY, LITERAL, TOPIC, WRITE, all, create, guarded_pair, rule,
     };
-    use crate::security::read_only::allow;
+    use crate::security::read_only::{allow, deny};
     use crate::support::checker::read_all;
     use crate::support::daemon::{Daemon, config, program};
     use crate::support::kafka::{KafkaCluster, unique};
@@ -135,7 +135,9 @@ mod long {
             }
             arrives(active, standby, &[&self.topic]).await;
 
-            let fence = rule((TOPIC, &self.topic, LITERAL), "mirror", "*", WRITE, DENY);
+            // A superuser keeps the fence of a switch, which denies all users.
+            let of_standby = rule((TOPIC, &self.topic, LITERAL), "mirror", "*", WRITE, DENY);
+            let fences = [vec![of_standby], vec![deny(&self.topic)]];
             let denials = async |kafka| {
                 let rules = all(kafka).await.into_iter();
                 Vec::from_iter(rules.filter(|rule| rule.6 == DENY))
@@ -146,7 +148,7 @@ mod long {
                     on_active = denials(active).await,
                     on_standby = denials(standby).await
                 ],
-                on_active.is_empty() && on_standby == [fence.clone()]
+                on_active.is_empty() && fences.contains(&on_standby)
             );
         }
 
