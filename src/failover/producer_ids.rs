@@ -7,7 +7,6 @@
 //! failover. `domain::failover::producer_ids` chooses the margin.
 
 use std::collections::BTreeMap;
-
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -62,7 +61,6 @@ enum MarginProblem {
 pub async fn run(context: MirrorContext) {
     let job = IdJob {
         context: &context,
-
         highest_active: 0,
         goal: None,
         has_margin: false,
@@ -75,7 +73,6 @@ pub async fn run(context: MirrorContext) {
 
 struct IdJob<'j> {
     context: &'j MirrorContext,
-
     /// The highest producer ID seen on the active cluster, including on brokers that have since
     /// gone down.
     highest_active: i64,

@@ -94,7 +94,7 @@ impl SwitchStep {
 pub enum Fencing {
     #[default]
     Off,
-    /// Those that an ACL can fence. The switch also waits until the writes to the others end.
+    /// The topics that an ACL can fence. The switch also waits until the other topics are quiet.
     WherePossible,
     All,
 }

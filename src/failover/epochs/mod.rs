@@ -100,8 +100,8 @@ impl EpochRaiser {
             .ok();
     }
 
-    /// Compares the epochs of the sorted topics of a switch. Returns the warnings about those that
-    /// cannot rise, or `None` if elections may still be needed.
+    /// Compares the epochs of the sorted topics of a switch. Returns warnings about the topics whose
+    /// epochs cannot rise, or `None` if elections may still be needed.
     #[truemirror_host::boxed]
     pub(crate) async fn compare(
         &self,

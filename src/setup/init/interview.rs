@@ -254,7 +254,7 @@ fn choose_topics(
         return Ok(mirror.topics.clone());
     }
 
-    // A list of today's topics would leave out each new one, and those that an authorizer hides.
+    // A list of today's topics would leave out new topics, and topics that an authorizer hides.
     let Some(prompt) = prompt else {
         return Ok(vec![ALL_TOPICS.to_owned()]);
     };
