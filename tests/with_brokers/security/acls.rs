@@ -347,6 +347,8 @@ async fn exactly_the_selected_acls_are_copied_unchanged() {
     // If a broker shows a new ACL late, it is created a second time.
     let copied = daemon.metric_sum("truemirror_acls_copied_total", &[]);
     assert!(copied.await >= 5.0);
+    assert_quiet(&daemon);
+
     // After a reload, the ACLs that are no longer selected are removed.
     reconfigure(&daemon, |file| {
         file.set_list("mirror.acls.include", &["TOPIC;t"])
@@ -367,7 +369,11 @@ async fn exactly_the_selected_acls_are_copied_unchanged() {
     .await;
     wait_rounds(&mut daemon, "acls", 3).await;
     assert_eq!(all(destination).await.len(), 3);
-    assert_quiet(&daemon);
+
+    // u3 has lost its permission for all topics. The next periodic check reports that.
+    let mut warnings = daemon.warnings();
+    warnings.retain(|line| line.contains("ACL") && !line.contains("User:u3 would be denied"));
+    assert!(warnings.is_empty(), "{warnings:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
