@@ -201,7 +201,7 @@ fn origin_for_elections(
         return Some(origin.clone());
     }
 
-    let rises = is_wanted && epochs.missing_steps() > 0 && epochs.blocker().is_none();
+    let rises = is_wanted && epochs.can_rise();
     if !rises {
         return None;
     }

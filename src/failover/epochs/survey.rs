@@ -66,6 +66,11 @@ impl PartitionEpochs {
         }
     }
 
+    /// True if the epoch is too low, and elections can raise it.
+    pub(super) fn can_rise(&self) -> bool {
+        self.missing_steps() > 0 && self.blocker().is_none()
+    }
+
     /// `source` is the metadata that the source has just returned. `earlier_epochs` are the source
     /// epochs seen before. Any of them can be the highest, because a broker's metadata can be
     /// stale.
@@ -166,10 +171,8 @@ async fn read_survey(context: &MirrorContext, records: &TopicRecords) -> Result<
     let mut survey = compare_epochs(context, records, topics);
 
     // Clients may be waiting, so the controller is asked only if an election could follow.
-    let may_elect =
-        |epochs: &PartitionEpochs| epochs.missing_steps() > 0 && epochs.blocker().is_none();
     let has_origins = |record: &TopicValue| !record.leader_epochs.origins.is_empty();
-    if !survey.values().any(may_elect) && !records.values().any(has_origins) {
+    if !survey.values().any(PartitionEpochs::can_rise) && !records.values().any(has_origins) {
         return Ok(survey);
     }
 
