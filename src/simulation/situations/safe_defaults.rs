@@ -9,7 +9,7 @@ use truemirror_domain::types::{ProducerEpoch, TopicPartition};
 use super::large_disaster::{PRODUCER, leave_transaction_open};
 use super::short_moves::{commit_for_billing, config, offset_of_billing, set};
 use super::stage::{Stage, expire, log_of, produce, produce_to};
-use super::table::{INTO_WEST, WEST, configuration, start_mirror, start_pair};
+use super::table::{EAST, INTO_WEST, WEST, configuration, start_mirror, start_pair};
 use super::{play, play_with_brokers};
 use crate::kafka::{Kafka, State};
 
@@ -311,6 +311,35 @@ fn a_one_way_mirror_deletes_the_offsets_of_a_deleted_group() {
         stage.east.state().group("billing").offsets.clear();
         stage.settle().await;
         assert!(stage.west.state().group("billing").offsets.is_empty());
+    });
+}
+
+#[test]
+fn a_group_that_is_deleted_while_no_process_runs_loses_its_synced_offsets() {
+    play(async |stage| {
+        start_mirror(stage, "").await;
+        stage.kill(INTO_WEST).await;
+
+        stage.east.state().group("billing").offsets.clear();
+        stage.start(INTO_WEST).await;
+        stage.settle().await;
+        assert!(stage.west.state().group("billing").offsets.is_empty());
+    });
+}
+
+#[test]
+fn a_restart_keeps_offsets_that_consumers_committed_on_the_standby_before_a_switch() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.expect(WEST, SWITCH, 0, "west is active").await;
+        stage.settle().await;
+        assert_eq!(offset_of_billing(&stage.east), 40);
+
+        stage.kill(EAST).await;
+        stage.west.state().group("billing").offsets.clear();
+        stage.start(EAST).await;
+        stage.settle().await;
+        assert_eq!(offset_of_billing(&stage.east), 40);
     });
 }
 

@@ -1,8 +1,7 @@
 //! Deletes synced consumer offsets from the standby cluster once they disappear from the active one,
 //! for example because the group was deleted. Otherwise the group would resume at them after a move,
-//! and skip the records that it was meant to read again. An offset is deleted only if this
-//! process has seen it on the source, and truemirror itself committed it on the destination. The
-//! state records do not prove that: they also list offsets that real consumers left there.
+//! and skip the records that it was meant to read again. An offset is deleted only if the source is
+//! known to have had it, and truemirror itself committed it on the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice::from_ref;
@@ -13,11 +12,15 @@ use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use tracing::{info, warn};
+use truemirror_config::NameFilter;
 use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::names::abridged;
 use truemirror_domain::state_topic::differences::DifferenceKind;
-use truemirror_domain::state_topic::group_records::{GroupRecords, own_offsets};
-use truemirror_domain::state_topic::values::TopicValue;
+use truemirror_domain::state_topic::group_records::{
+    GroupRecords, all_recorded_offsets, own_offsets,
+};
+use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::cluster::{Cluster, Lane};
@@ -33,15 +36,55 @@ const NAMED: usize = 5;
 
 /// For each group, the partitions in which it had a committed offset on the source.
 #[derive(Default)]
-pub(super) struct SeenOffsets(BTreeMap<Arc<str>, BTreeSet<TopicPartition>>);
+pub(super) struct SeenOffsets {
+    by_group: BTreeMap<Arc<str>, BTreeSet<TopicPartition>>,
+    has_recalled: bool,
+}
 
 impl SeenOffsets {
     /// Forgets the partitions that the mirror does not copy any more.
     pub(super) fn retain(&mut self, copies: &Copies) {
-        self.0.retain(|_, seen| {
+        self.by_group.retain(|_, seen| {
             seen.retain(|name| copies.contains_key(name));
             !seen.is_empty()
         });
+    }
+
+    /// Adds the offsets that an earlier process has synced, because a group may have been deleted
+    /// while no process ran.
+    ///
+    /// The state records also list inherited offsets, which real consumers have left on the
+    /// destination. Those are not beyond the log end at which mirroring began, unless a repair has
+    /// removed records since. So only a later offset is known to come from the source.
+    pub(super) fn recall(
+        &mut self,
+        context: &MirrorContext,
+        records: &GroupRecords,
+        filter: &NameFilter,
+    ) {
+        if std::mem::replace(&mut self.has_recalled, true) {
+            return;
+        }
+
+        let (model, mirror) = (context.states.model(), &context.mirror);
+        let repaired = model.noted_topics(NoteKind::Repaired, mirror);
+        for (topic, group, own) in all_recorded_offsets(records) {
+            if !filter.matches(group) || repaired.contains(topic) {
+                continue;
+            }
+
+            for &(index, _) in &own.offsets {
+                let key = MirrorPartition::new(mirror, topic, index);
+                let adopted_end = model.partition(&key).map_or(-1, |state| state.adopted_end);
+                let mut inherited = own.offsets.range((index, i64::MIN)..=(index, adopted_end));
+                if adopted_end >= 0 && inherited.next().is_none() {
+                    self.by_group
+                        .entry(Arc::clone(group))
+                        .or_default()
+                        .insert(key.partition);
+                }
+            }
+        }
     }
 
     /// Remembers the partitions in which the source's groups have offsets. Deletes the offsets that
@@ -55,14 +98,14 @@ impl SeenOffsets {
         records: &GroupRecords,
     ) -> bool {
         for (group, offsets) in at_source {
-            self.0
+            self.by_group
                 .entry(Arc::clone(group))
                 .or_default()
                 .extend(offsets.keys().cloned());
         }
 
         let mut denied = Vec::new();
-        for (group, seen) in &mut self.0 {
+        for (group, seen) in &mut self.by_group {
             let is_gone = |name: &&TopicPartition| {
                 copies.contains_key(*name)
                     && at_source

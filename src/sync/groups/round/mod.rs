@@ -437,6 +437,8 @@ impl OffsetCopy {
             return;
         }
 
+        self.seen
+            .recall(&self.context, &records.all, &self.settings.filter);
         let removal = self
             .seen
             .follow(&self.context, copies, at_source, &records.all);
