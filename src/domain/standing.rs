@@ -97,7 +97,7 @@ impl TopicBlocker {
                  mirroring in that direction first"
             ),
             Self::CopiedBy(other) => format!(
-                "{other} already mirrors this topic; exclude it from one of the two mirrors \
+                "{other} already mirrors this topic; exclude it from {mirror} \
                  (mirror.topics.exclude), or stop it in {other} before you start it in {mirror}"
             ),
             Self::StoppedBy(other) => belongs_to_its_owner(mirror, topics, other),

@@ -49,8 +49,8 @@ pub fn another_source(
 /// Why a topic is rejected when another mirror replicates it.
 pub fn refused_for(mirror: &str) -> String {
     format!(
-        "mirror {mirror} mirrors this topic; exclude it from one of both mirrors \
-         (mirror.topics.exclude), or stop it there and start it here"
+        "mirror {mirror} mirrors this topic; exclude it here (mirror.topics.exclude), or stop it \
+         there and start it here"
     )
 }
 
