@@ -13,3 +13,4 @@ mod restricted;
 mod secured_pair;
 mod team;
 mod terminal;
+mod upgrade;

@@ -80,6 +80,13 @@ impl Terminal {
         Self { directory, aliases }
     }
 
+    /// Replaces the program, as an upgrade does. Running processes keep the earlier one.
+    pub(super) fn install(&self, program: &str) {
+        let link = self.path("truemirror");
+        std::fs::remove_file(&link).unwrap();
+        std::os::unix::fs::symlink(program, link).unwrap();
+    }
+
     pub(super) fn alias(&mut self, example: &str, real: &str) {
         self.aliases.push(Alias {
             example: example.to_owned(),
