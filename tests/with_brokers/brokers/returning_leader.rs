@@ -290,7 +290,11 @@ mod long {
             eprintln!("the request is misplaced at offset {offset}");
             let reason = format!("the copy differs from the source at offsets {offset} to");
             assert!(status.to_string().contains(&reason), "{status}");
-            done(&mut daemon, &["recover", "--mirror", "test", "--all"]).await;
+            done(
+                &mut daemon,
+                &["recover", "--mirror", "test", "--all", "--yes"],
+            )
+            .await;
             daemon.wait_logged(&["repair ends"]).await;
             wait_in(&mut daemon, TOPIC, 0, "MIRRORING").await;
 

@@ -9,7 +9,7 @@ mod long {
     use crate::support::daemon::{Daemon, config};
     use crate::support::ends::ends;
     use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
-    use crate::support::operate::{check, done, offline};
+    use crate::support::operate::{check, done, offline, operate};
     use crate::support::poll_until;
     use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
     use crate::support::settings::Settings;
@@ -123,18 +123,9 @@ mod long {
         done(&mut back, &["pause", "--mirror", "test-back", "--all"]).await;
         wait_in(&mut back, topic, 0, "PAUSED").await;
         write_with_holes(b, topic).await;
-        done(
-            &mut back,
-            &[
-                "failover",
-                "--mirror",
-                "test-back",
-                "--all",
-                "--yes",
-                "--wait",
-            ],
-        )
-        .await;
+        let failover = ["failover", "--mirror", "test-back", "--all", "--yes"];
+        let output = operate(&mut back, &failover).await;
+        assert_eq!(output.status.code(), Some(5), "{output:?}");
         produce(a, topic, 0, &records(1, 10)).await;
         forth.start_again();
         wait_in(&mut forth, topic, 0, "MIRRORING").await;

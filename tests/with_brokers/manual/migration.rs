@@ -483,7 +483,7 @@ mod long {
             .wait_for("grep -E 'FAILED|diverged' <(truemirror describe --config back.toml)")
             .await;
         terminal.enter(&preview).await;
-        terminal.enter(&recover).await;
+        terminal.enter(&format!("{recover} --yes")).await;
         terminal
             .wait_for("grep 'rescue-topic' <(truemirror status)")
             .await;

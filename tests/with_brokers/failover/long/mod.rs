@@ -289,7 +289,7 @@ async fn fail_back(from: &mut Site, to: &mut Site, policy: Option<&str>) -> [boo
             }
         })
         .await;
-        to.until(line, &[]).await;
+        to.until(&format!("{line} --yes"), &[]).await;
         (
             [TRUNCATES, DELETES].map(|words| printed.contains(words)),
             printed,

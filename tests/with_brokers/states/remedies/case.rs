@@ -7,7 +7,7 @@ use crate::eventually;
 use crate::states::recovery::read_state;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, unique};
-use crate::support::operate::{done, offline};
+use crate::support::operate::{done, offline, topic_command};
 use crate::support::poll_until;
 use crate::support::producer::{TestRecord, records};
 use crate::support::settings::Settings;
@@ -82,12 +82,11 @@ impl Case {
         }
     }
 
-    /// Runs a command once. The last reason must have printed it.
+    /// Runs a command once, and confirms it. The last reason must have printed it.
     pub(super) async fn paste(&mut self, command: &str) {
-        let arguments = [command, "--mirror", "test", "--topics", &self.topic];
-        let line = format!("truemirror {}", arguments.join(" "));
+        let line = format!("truemirror {command} --mirror test --topics {}", self.topic);
         assert!(self.shown.contains(&line), "{line} in {}", self.shown);
-        done(&mut self.daemon, &arguments).await;
+        topic_command(&mut self.daemon, command, &self.topic).await;
     }
 
     /// Changes a setting of the running process.
@@ -98,15 +97,6 @@ impl Case {
     /// Runs `recover`, and expects a copy.
     pub(super) async fn recovers(&mut self) {
         self.paste("recover").await;
-        self.mirrors().await;
-    }
-
-    /// Runs the printed `recover` for a recreated topic, confirms its preview, and expects a copy.
-    pub(super) async fn approves_replacement(&mut self) {
-        let arguments = ["recover", "--mirror", "test", "--topics", &self.topic];
-        let line = format!("truemirror {}", arguments.join(" "));
-        assert!(self.shown.contains(&line), "{line} in {}", self.shown);
-        done(&mut self.daemon, &[&arguments[..], &["--yes"]].concat()).await;
         self.mirrors().await;
     }
 

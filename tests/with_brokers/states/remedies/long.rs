@@ -7,6 +7,7 @@ use kafka_protocol::messages::fetch_response::EpochEndOffset;
 
 use super::case::{Case, filled};
 use crate::eventually;
+use crate::failback::pairs::wait_status;
 use crate::security::acls::{
     self, ALL, ALLOW, ALTER, ALTER_CONFIGS, CLUSTER, CLUSTER_ACTION, CREATE, DESCRIBE_CONFIGS,
     GROUP, LITERAL, PREFIXED, READ, TOPIC, guarded_pair, rule,
@@ -14,7 +15,7 @@ use crate::security::acls::{
 use crate::support::daemon::{another_mirror, config};
 use crate::support::ends::ends;
 use crate::support::kafka::{ConfigOf, KafkaCluster, shared_pair, unique};
-use crate::support::operate::done;
+use crate::support::operate::{done, operate};
 use crate::support::pairs::{LentPair, proxied_pair};
 use crate::support::process::signal;
 use crate::support::producer::{Producer, ProducerOptions, TestRecord, records};
@@ -187,7 +188,8 @@ async fn mirroring_again_recovers_a_partition_with_expired_records() {
     gap().await.mirrors_again().await;
 }
 
-async fn missed_deletions() -> Case {
+#[tokio::test]
+async fn mirroring_again_lifts_the_blocker_for_missed_tombstones() {
     let pair @ (source, _) = shared_pair().await;
     let topic = unique("remedy");
     source
@@ -198,25 +200,19 @@ async fn missed_deletions() -> Case {
         ..TestRecord::new(key, "value")
     };
     produce(source, &topic, 0, &[old("a")]).await;
-    let mut case = Case::start(pair, &topic, FAIL_AT_GAPS);
+    let mut case = Case::start(pair, &topic, "");
     wait_mirrored(&mut case.daemon, &topic, 0).await;
     end(&mut case.daemon).await;
     produce(source, &topic, 0, &[old("b")]).await;
     case.daemon.start_again();
-    case.fails("some may have been missed").await;
-    case
-}
+    wait_status(&mut case.daemon, "may have missed tombstones").await;
 
-#[tokio::test]
-async fn setting_on_gap_to_fill_recovers_a_partition_that_may_have_missed_tombstones() {
-    let mut case = missed_deletions().await;
-    case.set("mirror.policy.on_gap", "fill").await;
-    case.recovers().await;
-}
-
-#[tokio::test]
-async fn mirroring_again_recovers_a_partition_that_may_have_missed_tombstones() {
-    missed_deletions().await.mirrors_again().await;
+    case.mirrors_again().await;
+    eventually!(
+        "a switch is ready",
+        [status = operate(&mut case.daemon, &["status"]).await],
+        status.status.success()
+    );
 }
 
 #[tokio::test]
@@ -254,6 +250,8 @@ async fn granting_each_reported_permission_on_the_destination_resumes_mirroring(
         "[destination.security]\nprotocol = \"SASL_PLAINTEXT\"\nsasl_mechanism = \"PLAIN\"\nusername = \"mirror\"\npassword_file = {file:?}"
     );
     let mut case = Case::start(pair, &topic, &login);
+    case.fails("cannot fence the destination").await;
+    case.set("mirror.policy.fence_standby", false).await;
     case.fails("CreateTopics").await;
     case.fails("--operation Create ").await;
     grant(of_topic, CREATE).await;
@@ -417,7 +415,7 @@ async fn a_deleted_source_topic_returns_and_is_mirrored_again() {
     case.fails("the source topic was deleted").await;
     case.source.create_topic(&case.topic, 1, 1, &[]).await;
     case.fails("deleted and created again on the source").await;
-    case.approves_replacement().await;
+    case.recovers().await;
 }
 
 /// Replaces the topic while the process is frozen. If it saw the topic missing, it would report a
@@ -436,7 +434,7 @@ async fn a_recreated_source_topic_is_mirrored_again_after_approval() {
     let mut case = Case::healthy(shared_pair().await, "").await;
     replace_topic(&case, case.source).await;
     case.fails("deleted and created again on the source").await;
-    case.approves_replacement().await;
+    case.recovers().await;
 }
 
 #[tokio::test]
@@ -502,7 +500,7 @@ async fn stopping_the_other_direction_resolves_a_mirror_loop() {
 }
 
 #[tokio::test]
-async fn a_topic_moves_to_another_mirror_by_excluding_it_and_starting_it() {
+async fn a_topic_moves_to_another_mirror_by_stopping_it_there_and_starting_it_here() {
     let pair @ (source, destination) = shared_pair().await;
     let topic = filled(source, &[]).await;
     let text = config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
@@ -515,6 +513,11 @@ async fn a_topic_moves_to_another_mirror_by_excluding_it_and_starting_it() {
     reload(&case.daemon, |file| format!("{added}{file}")).await;
     case.fails("mirrors this topic; exclude it").await;
 
+    done(
+        &mut case.daemon,
+        &["stop", "--mirror", "zest", "--all", "--yes"],
+    )
+    .await;
     let excluding = text.set_list("mirror.topics.exclude", &[&topic]);
     reload(&case.daemon, |_| format!("{added}{excluding}")).await;
     case.fails("has stopped this topic").await;

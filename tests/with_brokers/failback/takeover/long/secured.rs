@@ -76,7 +76,7 @@ async fn truncate_with_security(protocol: &str, mechanism: &str, remedy: &str) {
     wait_in(&mut daemon, &topic, 0, "FAILED").await;
     done(
         &mut daemon,
-        &["recover", "--mirror", "test", "--topics", &topic],
+        &["recover", "--mirror", "test", "--topics", &topic, "--yes"],
     )
     .await;
     arrives(source, brokers, &[&topic]).await;
