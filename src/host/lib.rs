@@ -19,7 +19,9 @@ use std::time::{Duration, SystemTime};
 pub use async_recursion::async_recursion as boxed;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::sleep;
+use tracing::warn;
 
 /// A connection, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -52,20 +54,34 @@ impl Listener {
     }
 
     /// The next connection and its peer. Cancel safe.
-    pub async fn accept(&mut self) -> io::Result<(Box<dyn Stream>, SocketAddr)> {
+    pub async fn accept(&mut self) -> (Box<dyn Stream>, SocketAddr) {
         match self {
             Self::Tcp(listener) => {
-                let (stream, peer) = listener.accept().await?;
+                let (stream, peer) = accept_tcp(listener).await;
                 // Responses are written as whole frames, so Nagle's algorithm gains nothing. If the
                 // peer has disconnected, the first read reports it.
                 stream.set_nodelay(true).ok();
-                Ok((Box::new(stream), peer))
+                (Box::new(stream), peer)
             }
             #[cfg(any(test, feature = "testing"))]
-            Self::Simulated(listener) => {
-                Ok((Box::new(listener.accept().await), listener.address()))
+            Self::Simulated(listener) => (Box::new(listener.accept().await), listener.address()),
+        }
+    }
+}
+
+/// The next connection and its peer. Cancel safe. An error usually means that the process is out of
+/// file descriptors, so this waits for other connections to close.
+pub async fn accept_tcp(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    const PAUSE: Duration = Duration::from_millis(100);
+
+    loop {
+        match listener.accept().await {
+            Ok(accepted) => return accepted,
+            Err(error) => {
+                warn!(%error, port = ?listener.local_addr(), "cannot accept a connection")
             }
         }
+        sleep(PAUSE).await;
     }
 }
 

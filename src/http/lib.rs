@@ -54,7 +54,6 @@ const MAX_HEAD_BYTES: usize = 16 << 10;
 const MAX_AGE: Duration = Duration::from_secs(300);
 /// The time that a response in progress gets when its connection is shut down.
 const DRAIN: Duration = Duration::from_secs(2);
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves the clients that `access` allows on `listener`, until `stop` is cancelled. Responses in
 /// progress then get a moment to finish.
@@ -85,23 +84,11 @@ pub async fn serve(
     let limit = ConnectionLimit::new(MAX_CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
-        let accepted = tokio::select! {
+        let (stream, peer) = tokio::select! {
             biased;
             () = stop.cancelled() => break,
             Some(_) = connections.join_next() => continue,
-            accepted = listener.accept() => accepted,
-        };
-        let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // Usually the process is out of file descriptors, which closing connections will
-                // free.
-                warn!(%error, "http cannot accept a connection");
-                tokio::select! {
-                    () = stop.cancelled() => break,
-                    () = sleep(ACCEPT_PAUSE) => continue,
-                }
-            }
+            accepted = truemirror_host::accept_tcp(&listener) => accepted,
         };
         let (permit, eviction) = match limit.take_idle(peer.ip()) {
             Ok(taken) => taken,

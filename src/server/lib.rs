@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use truemirror_config::Limits;
@@ -135,23 +135,11 @@ pub async fn serve<S: Service>(
     }
 
     loop {
-        let accepted = tokio::select! {
+        let (stream, peer) = tokio::select! {
             biased;
             () = stop.cancelled() => break,
             Some(_) = connections.join_next() => continue,
             accepted = listener.accept() => accepted,
-        };
-
-        let (stream, peer) = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                // Usually the process is out of file descriptors, so wait for connections to close.
-                warn!(%error, "listener cannot accept a connection");
-                tokio::select! {
-                    () = stop.cancelled() => break,
-                    () = sleep(ACCEPT_PAUSE) => continue,
-                }
-            }
         };
 
         let (permit, eviction) = match connection_limit.take_idle(peer.ip()) {
@@ -252,9 +240,6 @@ async fn accept_connection<S: Service>(
         connection.serve(stream, login(true)).await;
     }
 }
-
-/// The pause after a connection could not be accepted.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long the requests in progress may take once the listener is shutting down.
 const DRAIN: Duration = Duration::from_secs(2);

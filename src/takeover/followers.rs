@@ -7,10 +7,8 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 use tracing::debug;
 use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
 use truemirror_host::{Listener, Stream};
@@ -32,9 +30,6 @@ use super::peer::decode;
 
 /// The maximum number of open connections. Each broker has a few.
 const CONNECTIONS: usize = 256;
-
-/// A pause after the port could not accept a connection.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The timestamps of ListOffsets for the end and for the start of a log.
 const ENDS: [i64; 2] = [-1, -2];
@@ -122,29 +117,21 @@ async fn accept(mut listener: Listener, admission: Arc<BrokerAuthenticator>, log
     let connection_limit = ConnectionLimit::new(CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
-        let accepted = tokio::select! {
+        let (stream, peer) = tokio::select! {
             Some(_) = connections.join_next() => continue,
             accepted = listener.accept() => accepted,
         };
 
-        match accepted {
-            Ok((stream, peer)) => {
-                let Ok(permit) = connection_limit.take(peer.ip()) else {
-                    continue;
-                };
-                let admission = Arc::clone(&admission);
-                let logs = Arc::clone(&logs);
-                connections.spawn(async move {
-                    let end = serve(stream, &admission, &logs).await;
-                    debug!(%peer, ?end, "follower connection closed");
-                    drop(permit);
-                });
-            }
-            Err(error) => {
-                debug!(%error, "cannot accept a follower connection");
-                sleep(ACCEPT_PAUSE).await;
-            }
-        }
+        let Ok(permit) = connection_limit.take(peer.ip()) else {
+            continue;
+        };
+        let admission = Arc::clone(&admission);
+        let logs = Arc::clone(&logs);
+        connections.spawn(async move {
+            let end = serve(stream, &admission, &logs).await;
+            debug!(%peer, ?end, "follower connection closed");
+            drop(permit);
+        });
     }
 }
 
