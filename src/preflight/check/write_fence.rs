@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::grants::When;
+use super::grants::{When, uses_acls};
 use super::missing_permissions::on_cluster;
 use super::report::{CheckReport, some};
 use crate::survey::MirrorClusters;
@@ -19,7 +19,7 @@ pub(super) async fn check(
 ) {
     let destination = clusters.destination;
     let mirror = clusters.mirror;
-    if mirror.policy.fence_standby && !destination.tools.has_iam() {
+    if mirror.policy.fence_standby && uses_acls(destination).await {
         match on_cluster(destination, When::Acls).await {
             Ok(None) => {}
             Ok(Some(missing)) => {

@@ -46,7 +46,12 @@ pub struct Denials<'c> {
 
 impl Denials<'_> {
     pub fn error(self, error: &AdminError) -> AclError {
-        acl_error(&self.cluster.tools(), error, "Alter")
+        let tools = self.cluster.tools();
+        // A service without the ACL requests can hold no fence, whatever it grants.
+        if error.is_unsupported() {
+            return AclError::NoAuthorizer(tools.side());
+        }
+        acl_error(&tools, error, "Alter")
     }
 
     /// All ACLs of the cluster.
@@ -65,7 +70,7 @@ impl Denials<'_> {
     pub(crate) async fn require_alter(self) -> Result<(), AclError> {
         let connection = self.cluster.any(Lane::Control).await?;
         let cluster = describe_cluster(&connection, self.timeout).await;
-        let cluster = cluster.map_err(|error| self.error(&error))?;
+        let cluster = cluster.map_err(|error| acl_error(&self.cluster.tools(), &error, "Alter"))?;
 
         if lacks(cluster.cluster_authorized_operations, ALTER) {
             let remedy = self.cluster.tools().remedy(&["Alter"], &["--cluster"]);

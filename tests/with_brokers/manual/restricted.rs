@@ -424,6 +424,13 @@ mod long {
         tenant.init().await;
 
         let report = tenant.check().await;
+        let offer = &report.row("FAIL", "cannot keep producers").what_to_do;
+        assert!(offer.contains("fence_standby = false"), "{offer}");
+        tenant.terminal.edit(CONFIG, |file| {
+            file.set("mirror.policy.fence_standby", false)
+        });
+
+        let report = tenant.check().await;
         let offer = &report.row("WARN", "cannot create ACLs").what_to_do;
         assert!(offer.contains("--operation Alter --cluster"), "{offer}");
         assert!(offer.contains("removing mirror.acls.include"), "{offer}");

@@ -206,7 +206,7 @@ pub(super) async fn lacking(
             continue;
         };
         // Without ACLs there are no commands, and the rows already name the missing permissions.
-        if account.tools().has_iam() || acl_support(connected).await != AclSupport::Acls {
+        if !uses_acls(connected).await {
             continue;
         }
 
@@ -342,6 +342,11 @@ async fn observe(
         resource.kind != Kind::Topic || config.mirrors.iter().any(selects)
     };
     survey_permissions(&connected.permissions, needed, is_relevant).await
+}
+
+/// True if ACLs control the access to this cluster, and can be set through Kafka.
+pub(super) async fn uses_acls(connected: &Connected) -> bool {
+    !connected.tools.has_iam() && acl_support(connected).await == AclSupport::Acls
 }
 
 /// Whether the cluster supports ACLs. If it does not, `kafka-acls.sh` would fail.

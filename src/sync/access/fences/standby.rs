@@ -92,6 +92,10 @@ impl StandbyFences {
                 return Ok(());
             }
 
+            if let Err(AclError::NoAuthorizer(_)) = self.denials().existing().await {
+                return Ok(());
+            }
+
             match self.denials().require_alter().await {
                 Err(AclError::Round(RoundError::Failed(cause))) => Err(AclError::failed(format!(
                     "mirroring does not start, because truemirror cannot fence {}. {NO_FENCE}, or \
