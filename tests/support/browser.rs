@@ -12,6 +12,9 @@ use tokio::time::timeout;
 /// The flag for a narrow window.
 pub const PHONE: &str = "--window-size=500,900";
 
+/// The flag for a page that must poll twice. After a slow response it pauses for up to 20 s.
+pub const TWO_POLLS: &str = "--virtual-time-budget=25000";
+
 /// The DOM of a page after five seconds of virtual time.
 pub async fn document(url: &str) -> String {
     document_with(url, &[]).await

@@ -25,7 +25,7 @@ use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
 };
 
-use crate::support::browser::{commands, document, shown, text};
+use crate::support::browser::{TWO_POLLS, commands, document, document_with, shown, text};
 
 /// Serves `status`, without a verdict, until the returned set is dropped.
 async fn served(
@@ -136,7 +136,9 @@ pub(super) fn healthy(partitions: i32) -> Status {
 async fn the_headline_summarizes_a_healthy_mirror() {
     let mut status = healthy(312);
     status.mirrors[0].partitions[7].lag_records = Some(1_204);
-    let page = opened(status, Access::default(), "#topic=ORDERS-3").await;
+    let (_server, address) = served(status, Vec::new(), Access::default()).await;
+    let url = format!("http://{address}/#topic=ORDERS-3");
+    let page = document_with(&url, &[TWO_POLLS]).await;
     assert_eq!(
         text(&page, "headline"),
         "312 of 312 partitions are mirroring. The potential data loss is not known yet."
