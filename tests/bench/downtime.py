@@ -31,6 +31,7 @@ TYPING_SECONDS = 4
 # A switch waits this long for requests that were authorized before its fence.
 SETTLE_SECONDS = 0.25
 GROUPS_AT_ONCE = 50
+WARM_UP_SWITCHES = 2
 FLOOR = "necessary requests"
 
 
@@ -243,6 +244,13 @@ def measure_size(options: Namespace, directory: Path, topics: list[str], case_na
         "hanging": partial(moves.failover, signal.SIGSTOP, HANGING_SECONDS),
         "acls": moves.fenced_switch,
     }
+
+    # The first moves on new brokers take several times as long, which would count against the first program.
+    for _ in range(WARM_UP_SWITCHES):
+        pair.wait_until_ready()
+        moves.fenced_switch()
+        pair.swap_roles()
+
     seconds: dict[tuple[str, str], list[float]] = defaultdict(list)
     running = options.only[0]
     for case in case_names:
