@@ -72,8 +72,10 @@ pub type Logs = BTreeMap<TopicPartition, SwitchEnds>;
 pub enum Event {
     /// All partitions are MIRRORING and have these ends. The requests were sent at `asked_at`.
     Read { asked_at: Duration, logs: Logs },
-    /// Nothing blocks the switch, and it is prepared.
+    /// Nothing blocks the switch, and it was prepared earlier.
     Allowed,
+    /// Nothing blocks the switch, and its preparation has just ended.
+    Prepared,
     /// Every broker of the source denies writes.
     Fenced,
     /// The consumer offsets are in sync, and the source's transaction coordinators have no open
@@ -278,9 +280,15 @@ impl Progress {
             // for a switch that cannot complete. A switch that gives up removes the fence again.
             Event::Read { .. } if self.fence.is_on() && !self.is_fenced => SwitchAction::Fence,
             Event::Read { asked_at, logs } => self.compare(asked_at, logs, now),
+            // The elections of a preparation interrupt mirroring. Producers must not wait behind
+            // the fence for that lag, so the `Check` step starts again.
+            Event::Prepared if self.fence.is_on() => {
+                self.baseline = None;
+                SwitchAction::Read
+            }
             // The baseline from the `Check` step is kept: if no end offset has moved since, the
             // source has been quiet for all of that time.
-            Event::Allowed => {
+            Event::Allowed | Event::Prepared => {
                 self.step = SwitchStep::Quiet;
                 if self.fence.is_on() {
                     SwitchAction::Fence
@@ -572,6 +580,22 @@ mod tests {
             assert_eq!(switch.on(Event::Allowed, ms(0)), SwitchAction::Read);
             assert_eq!(read(&mut switch, 0, [end; 3]), action, "{quiet_for} {end}");
         }
+    }
+
+    #[test]
+    fn the_lag_from_a_preparation_is_mirrored_before_the_write_fence_is_set() {
+        let mut switch = progress(Check, true);
+        assert_eq!(read(&mut switch, 0, [10; 3]), SwitchAction::Prepare);
+        assert_eq!(switch.on(Event::Prepared, ms(5_000)), SwitchAction::Read);
+        assert_eq!(
+            read(&mut switch, 5_000, [90, 90, 40]),
+            SwitchAction::ReadLater
+        );
+        assert_eq!(
+            read(&mut switch, 6_000, [99, 99, 90]),
+            SwitchAction::Prepare
+        );
+        assert_eq!(switch.on(Event::Allowed, ms(6_000)), SwitchAction::Fence);
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //! Until `SwitchRun::stop`, the topics are still mirrored, so an abort only has to remove the write
 //! fence.
 
+use std::convert::identity;
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
@@ -265,11 +266,7 @@ impl<'s> SwitchRun<'s> {
     /// Performs one task, and returns its outcome as an event for `Progress`.
     async fn do_task(&mut self, task: &SwitchAction) -> Result<Event, Interrupted> {
         match task {
-            SwitchAction::Prepare => Ok(self
-                .admit_and_prepare()
-                .await
-                .err()
-                .unwrap_or(Event::Allowed)),
+            SwitchAction::Prepare => Ok(self.admit_and_prepare().await.unwrap_or_else(identity)),
             SwitchAction::Fence => Ok(self.set_fence().await),
             SwitchAction::SyncOffsets => Ok(self
                 .sync_last_changes()
@@ -297,7 +294,7 @@ impl<'s> SwitchRun<'s> {
         event
     }
 
-    async fn admit_and_prepare(&mut self) -> Result<(), Event> {
+    async fn admit_and_prepare(&mut self) -> Result<Event, Event> {
         if !self.is_admitted {
             let SwitchValue {
                 topics, options, ..
@@ -310,14 +307,16 @@ impl<'s> SwitchRun<'s> {
 
     /// Prepares the switch, unless a preparation is still valid. A process that has resumed the
     /// switch gets here with the fence in place.
-    async fn ensure_prepared(&mut self) -> Result<(), Event> {
-        if !self.prepared.as_ref().is_some_and(Prepared::is_valid) {
-            let SwitchValue {
-                topics, options, ..
-            } = &self.switch;
-            self.prepared = Some(self.switcher.prepare(topics, options).await?);
+    async fn ensure_prepared(&mut self) -> Result<Event, Event> {
+        if self.prepared.as_ref().is_some_and(Prepared::is_valid) {
+            return Ok(Event::Allowed);
         }
-        Ok(())
+
+        let SwitchValue {
+            topics, options, ..
+        } = &self.switch;
+        self.prepared = Some(self.switcher.prepare(topics, options).await?);
+        Ok(Event::Prepared)
     }
 
     /// Denies writes to the topics on the source, so that its end offsets stop moving. The fence is
