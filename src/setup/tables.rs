@@ -3,6 +3,8 @@
 
 use toml::{Table, Value};
 
+use crate::quoting;
+
 /// Comments in a written configuration.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Marks<'m> {
@@ -73,10 +75,7 @@ fn write_table(out: &mut String, path: &str, values: &Table, marks: &Marks<'_>) 
 
 fn literal(value: &Value) -> String {
     match value {
-        // JSON escapes are valid in TOML, but only TOML rejects an unescaped DEL.
-        Value::String(text) => serde_json::Value::from(text.as_str())
-            .to_string()
-            .replace('\u{7f}', "\\u007f"),
+        Value::String(text) => quoting::value(text),
         Value::Integer(number) => number.to_string(),
         Value::Float(number) => format!("{number:?}"),
         Value::Boolean(flag) => flag.to_string(),
