@@ -377,6 +377,7 @@ impl Goal {
 
 impl<T: TimePoint> CatchUp<T> {
     /// True while the source is being asked where its log ends.
+    #[cfg(any(test, feature = "testing"))]
     pub fn is_asked(&self) -> bool {
         self.ask_at.is_none()
     }
