@@ -11,12 +11,8 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use truemirror_domain::address::Address;
 use truemirror_domain::assign::offers::Paths;
-use truemirror_domain::comparison::{ClusterDifference, JobReads};
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::reasons::Code;
-use truemirror_domain::state_topic::differences::DifferenceKind;
-use truemirror_domain::state_topic::state::DesiredState;
-use truemirror_domain::topics::desired::TopicGate;
 use truemirror_kafka::membership::Identity;
 use truemirror_readiness::{Depth, Measured, Report, Verdict};
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
@@ -223,7 +219,7 @@ impl View {
         let measured = Measured {
             observations,
             observed_at_ms,
-            jobs: runs_jobs.then(|| job_reads(mirror)),
+            jobs: runs_jobs.then(|| mirror.context.job_reads(mirror.inspector.grace_period())),
             is_periodic_check: occasion == Occasion::PeriodicCheck,
             has_failed_acl_sync: false,
             members: self.group.membership().borrow().members.clone(),
@@ -264,41 +260,6 @@ impl View {
             .await
             .filter(reaches_clusters)
     }
-}
-
-/// Returns what the sync jobs have recently read from the clusters, and adds the errors of the
-/// topics whose preparation keeps being retried.
-fn job_reads(mirror: &MirrorView) -> JobReads {
-    let mut reads = mirror
-        .context
-        .jobs
-        .recent_reads(mirror.inspector.grace_period());
-
-    // A topic whose mirroring was stopped does not need its source any more, so its errors are left
-    // out.
-    let context = &mirror.context;
-    let is_stopped = |topic| {
-        context
-            .states
-            .model()
-            .topic(&context.mirror, topic)
-            .is_some_and(|record| record.desired == DesiredState::Stopped)
-    };
-
-    let prepared = Arc::clone(&mirror.context.topics.borrow());
-    for (topic, entry) in &prepared.topics {
-        if let TopicGate::Failed {
-            reason,
-            permanent: false,
-        } = &entry.gate
-            && !is_stopped(topic)
-        {
-            let failure =
-                ClusterDifference::named(DifferenceKind::TopicFailed, None, topic, reason.clone());
-            reads.differences.push(failure.with_known_cause());
-        }
-    }
-    reads
 }
 
 fn timeout_of(request: &DescribeReadinessRequest) -> Duration {

@@ -44,7 +44,11 @@ impl Switcher {
     /// The first blocker that `truemirror status` has for these sorted topics. Logs and groups are
     /// left out, because the switch compares them itself.
     async fn find_blocker(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Option<Finding> {
-        let measured = Measured::default();
+        // This process runs the jobs. Their saved errors may still include one that has ended.
+        let measured = Measured {
+            jobs: Some(self.context().job_reads(self.inspector.grace_period())),
+            ..Measured::default()
+        };
         let mut mirrors = self
             .inspector
             .inspect(Depth::Findings, SILENT, &measured)

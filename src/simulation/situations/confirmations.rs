@@ -201,3 +201,23 @@ fn two_operators_can_prepare_the_same_switch_at_once() {
         );
     });
 }
+
+#[test]
+fn a_switch_is_not_blocked_by_the_saved_error_of_a_topic_that_has_recovered() {
+    play(async |stage| {
+        configure_pair(stage, "metadata_refresh_interval = '1s'\n");
+        stage.start(WEST).await;
+        stage.start(EAST).await;
+
+        // The periodic check saves the error within a minute.
+        stage.west.state().add_partitions_up_to("orders", 3);
+        sleep(Duration::from_secs(65)).await;
+        stage.expect(WEST, "status", 1, "too-many-partitions").await;
+
+        stage.east.state().add_partitions_up_to("orders", 3);
+        sleep(Duration::from_secs(5)).await;
+        stage.expect(WEST, "status", 0, "Switch    ready").await;
+        let switch = format!("{SWITCH} --yes");
+        stage.expect(WEST, &switch, 0, "west is active").await;
+    });
+}

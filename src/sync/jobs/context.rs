@@ -9,10 +9,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use truemirror_coordinator::{Handle, Upstream};
+use truemirror_domain::comparison::{ClusterDifference, JobReads};
 use truemirror_domain::failover::stop_stage::StopStage;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::state::DesiredState;
-use truemirror_domain::topics::desired::TopicSet;
+use truemirror_domain::topics::desired::{TopicGate, TopicSet};
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::tools::Tools;
@@ -68,6 +70,34 @@ impl MirrorContext {
     /// and knows it.
     pub fn commit_age(&self) -> Option<Duration> {
         self.jobs.commit_age(self.source_contact.view().reachable)
+    }
+
+    /// Returns what the sync jobs have read from the clusters within `max_age`, and adds the errors
+    /// of the topics whose preparation keeps being retried.
+    pub fn job_reads(&self, max_age: Duration) -> JobReads {
+        let mut reads = self.jobs.recent_reads(max_age);
+
+        // A topic whose mirroring was stopped does not need its source any more, so its errors are
+        // left out.
+        let is_stopped = |topic| {
+            let record = self.states.model().topic(&self.mirror, topic);
+            record.is_some_and(|record| record.desired == DesiredState::Stopped)
+        };
+
+        let prepared = Arc::clone(&self.topics.borrow());
+        for (topic, entry) in &prepared.topics {
+            if let TopicGate::Failed {
+                reason,
+                permanent: false,
+            } = &entry.gate
+                && !is_stopped(topic)
+            {
+                let kind = DifferenceKind::TopicFailed;
+                let failure = ClusterDifference::named(kind, None, topic, reason.clone());
+                reads.differences.push(failure.with_known_cause());
+            }
+        }
+        reads
     }
 
     /// The topics whose stop is not complete.

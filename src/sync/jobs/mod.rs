@@ -99,7 +99,7 @@ impl Jobs {
     }
 
     /// Returns the differences and failures that the jobs have found within the last `max_age`.
-    pub fn recent_reads(&self, max_age: Duration) -> JobReads {
+    fn recent_reads(&self, max_age: Duration) -> JobReads {
         self.last_reads().recent(max_age)
     }
 
