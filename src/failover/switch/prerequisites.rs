@@ -44,7 +44,8 @@ impl Switcher {
     /// The first blocker that `truemirror status` has for these sorted topics. Logs and groups are
     /// left out, because the switch compares them itself.
     async fn find_blocker(&self, topics: &[Arc<str>], options: &SwitchOptions) -> Option<Finding> {
-        // This process runs the jobs. Their saved errors may still include one that has ended.
+        // The state topic keeps the error of a topic until the next periodic check, even if the topic
+        // has recovered. This process runs the jobs, so it has their current errors.
         let measured = Measured {
             jobs: Some(self.context().job_reads(self.inspector.grace_period())),
             ..Measured::default()
