@@ -21,6 +21,7 @@
 //! | `world` | the events that happen at any moment |
 //! | `applications` | producers and consumer groups |
 //! | `shared_clusters` | the bystander, its own pair, and clusters that are open by default |
+//! | `secret` | the topic that one user must never read |
 //! | `pipeline` | applications that read one topic, write another, and purge their input |
 //! | `promises` | the comparison of a source and its copy |
 //! | `judge` | checks that what the commands print is true |
@@ -42,6 +43,7 @@ mod judge;
 mod pipeline;
 mod promises;
 mod runbook;
+mod secret;
 mod shared_clusters;
 mod statements;
 mod story;

@@ -14,6 +14,7 @@ use truemirror_domain::access::acls::ResourceType::{Group, Topic};
 
 use super::applications::GROUPS;
 use super::deployment::{Deployment, Settings};
+use super::secret::{self, Secrecy};
 use super::story::Story;
 use crate::bystander::{Bystander, OWNER, PAYROLL, Role};
 use crate::kafka::{APPLICATIONS, Kafka, State, TRUEMIRROR, allow, allow_prefix};
@@ -28,6 +29,9 @@ pub(super) struct SharedClusters {
     pair: Vec<Deployment>,
     /// The ACLs that every cluster has from the start, besides those of the bystander.
     common_acls: Vec<AclRule>,
+    /// `None` if the clusters have no authorizer.
+    secrecy: Option<Secrecy>,
+    clusters: Vec<Kafka>,
     /// The length of the story up to which its commands have been checked.
     checked_length: usize,
 }
@@ -47,16 +51,26 @@ impl SharedClusters {
         let shares_principal = random.random_ratio(1, 3) && syncs_all_acls && !has_open_clusters;
         let has_auditor = syncs_all_acls && random.random_ratio(1, 2);
 
+        // With an ACL sync, an open cluster would need the first cluster's prefixed ACLs.
+        let secrecy = has_acls.then_some(if has_open_clusters && !syncs_all_acls {
+            Secrecy::NoGrant
+        } else {
+            Secrecy::Denial
+        });
+
         let mut common_acls = Vec::new();
         if has_open_clusters {
             common_acls.extend(acls_beside_open_clusters(has_pair));
         }
-        for cluster in clusters {
+        for (index, cluster) in clusters.iter().enumerate() {
             let mut state = cluster.state();
             if has_open_clusters && random.random_ratio(2, 3) {
                 state.open_by_default();
             }
             state.acls.extend(common_acls.clone());
+            if let Some(secrecy) = secrecy {
+                secrecy.set_up(&mut state, index == 0);
+            }
         }
 
         if shares_principal {
@@ -82,6 +96,7 @@ impl SharedClusters {
             syncs_all_acls,
             shares_principal,
             has_auditor,
+            ?secrecy,
             "a bystander shares the clusters"
         );
 
@@ -96,6 +111,8 @@ impl SharedClusters {
             bystander: Bystander::new(roles, seed),
             pair: pair.into_iter().flatten().collect(),
             common_acls,
+            secrecy,
+            clusters: clusters.to_vec(),
             checked_length: 0,
         }
     }
@@ -110,13 +127,18 @@ impl SharedClusters {
         self.pair.iter_mut().for_each(Deployment::supervise);
     }
 
-    /// Checks the law on the clusters, and for the commands that were logged.
+    /// Checks the bystander's law on the clusters and for the commands that were logged, and the
+    /// law of the secret topic.
     pub(super) fn assert_unharmed(&mut self, story: &Story) {
         let logged = story.since(self.checked_length);
         self.checked_length = story.len();
 
         self.bystander.check_printed(&logged);
         self.bystander.assert_unharmed();
+
+        for cluster in self.clusters.iter().filter(|_| self.secrecy.is_some()) {
+            secret::assert_kept(&cluster.state());
+        }
     }
 
     pub(super) fn check_printed(&mut self, text: &str) {
@@ -127,9 +149,13 @@ impl SharedClusters {
     /// up its pair, which would need an operator now.
     pub(super) fn restore_after(&mut self, cluster: &Kafka, disaster: impl FnOnce(&mut State)) {
         self.pair.clear();
+        let is_first = cluster.address() == self.clusters[0].address();
         self.bystander.restore_after(cluster, |state| {
             disaster(state);
             state.acls.extend(self.common_acls.clone());
+            if let Some(secrecy) = self.secrecy {
+                secrecy.set_up(state, is_first);
+            }
         });
     }
 }
@@ -139,6 +165,8 @@ impl SharedClusters {
 fn acls_beside_open_clusters(bystander_has_pair: bool) -> Vec<AclRule> {
     let mut acls = vec![
         allow_prefix(TRUEMIRROR, All, (Topic, "t")),
+        // The brokers map truemirror's name, so only this ACL tells it which principal it has.
+        allow(TRUEMIRROR, All, (Topic, "__mirror_state")),
         // A mirror reads the offsets of all groups by default.
         allow(TRUEMIRROR, All, (Group, PAYROLL)),
     ];
