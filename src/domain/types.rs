@@ -125,10 +125,6 @@ impl fmt::Display for TopicId {
     }
 }
 
-/// An id of a log directory or of one run of a broker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Uuid(pub [u8; 16]);
-
 /// One partition of one topic. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TopicPartition {

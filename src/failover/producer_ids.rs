@@ -15,6 +15,7 @@ use tracing::info;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::values::TopicValue;
 
+use kafka_protocol::messages::InitProducerIdRequest;
 use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::snapshot::Direction;
@@ -26,7 +27,6 @@ use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
-use truemirror_wire::api::producers::InitProducerIdRequest;
 use truemirror_wire::error_code::ErrorCode;
 
 /// The pause between two checks of the clusters' roles, and before a retry.
@@ -272,19 +272,23 @@ async fn take_ids(cluster: &Cluster, broker: BrokerId, count: i64) -> Result<i64
     let connection = cluster.broker(broker, Lane::Compare).await;
     let connection = connection.map_err(|error| unanswered(chain(&error).to_string()))?;
 
-    let request = InitProducerIdRequest::default();
+    let request = InitProducerIdRequest::default().with_transactional_id(None);
     let timeout = cluster.options().request_timeout;
     let mut last_error = ErrorCode::NONE;
     for _ in 0..ATTEMPTS {
         let responses = try_join_all((0..count).map(|_| connection.call(&request, timeout))).await;
         let responses = responses.map_err(|error| unanswered(chain(&error).to_string()))?;
 
-        let granted = responses.iter().filter(|one| one.error_code.is_none());
+        let granted = responses
+            .iter()
+            .filter(|one| ErrorCode(one.error_code).is_none());
         if let Some(highest) = granted.map(|one| one.producer_id.0).max() {
             return Ok(highest);
         }
 
-        last_error = responses.last().map_or(last_error, |one| one.error_code);
+        last_error = responses
+            .last()
+            .map_or(last_error, |one| ErrorCode(one.error_code));
         if last_error == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
             let remedy = cluster.tools().remedy(&["IdempotentWrite"], &["--cluster"]);
             return Err(MarginProblem::Known(format!(

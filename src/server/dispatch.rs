@@ -9,10 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use tokio::time::timeout;
 use tracing::{debug, error, warn};
 use truemirror_metrics::Metrics;
-use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::api::api_versions::versions_of;
 use truemirror_wire::api::sasl::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use truemirror_wire::bounded::Reader;
 use truemirror_wire::error_code::ErrorCode;
@@ -157,21 +159,16 @@ pub(super) fn answer_api_versions(
             software_version = &*request.client_software_version,
             "client asks what the listener offers"
         );
-        let response = ApiVersionsResponse {
-            api_keys: offered_calls(has_login),
-            ..ApiVersionsResponse::default()
-        };
+        let response = ApiVersionsResponse::default().with_api_keys(offered_calls(has_login));
         (header.version, response)
     } else {
-        let response = ApiVersionsResponse {
-            error_code: ErrorCode::UNSUPPORTED_VERSION,
-            api_keys: vec![ApiVersion::of::<ApiVersionsRequest>()],
-            ..ApiVersionsResponse::default()
-        };
+        let response = ApiVersionsResponse::default()
+            .with_error_code(ErrorCode::UNSUPPORTED_VERSION.0)
+            .with_api_keys(vec![versions_of::<ApiVersionsRequest>()]);
         (0, response)
     };
 
-    count_request::<ApiVersionsRequest>(metrics, response.error_code);
+    count_request::<ApiVersionsRequest>(metrics, ErrorCode(response.error_code));
     Ok(encode_response::<ApiVersionsRequest>(&response, version, header.correlation_id).ok())
 }
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use bytes::Bytes;
+use kafka_protocol::messages::ApiVersionsRequest;
 use tokio::sync::Semaphore;
 use truemirror_metrics::Metrics;
 use truemirror_security::{Users, Watched};
-use truemirror_wire::api::api_versions::ApiVersionsRequest;
 use truemirror_wire::api::sasl::{
     AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -18,7 +19,7 @@ use truemirror_config as config;
 use truemirror_domain::error_chain::chain;
 use truemirror_host::Stream;
 use truemirror_security::{TlsError, TlsServer, read_secret};
-use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::api::api_versions::versions_of;
 use truemirror_wire::api::sasl::{
     AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
@@ -250,13 +251,10 @@ impl Login {
         if header.version != 0 {
             return Err(io::Error::other("the request is from a client"));
         }
-        let versions = ApiVersionsResponse {
-            api_keys: vec![
-                ApiVersion::of::<SaslHandshakeRequest>(),
-                ApiVersion::of::<SaslAuthenticateRequest>(),
-            ],
-            ..ApiVersionsResponse::default()
-        };
+        let versions = ApiVersionsResponse::default().with_api_keys(vec![
+            versions_of::<SaslHandshakeRequest>(),
+            versions_of::<SaslAuthenticateRequest>(),
+        ]);
         peer.respond::<ApiVersionsRequest>(&header, versions)
             .await?;
 

@@ -4,20 +4,20 @@
 //! handled in `group`.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::broker_registration_request::{Feature, Listener};
+use kafka_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
 use ring::digest::{SHA256, digest};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 use truemirror_domain::address::Address;
-use truemirror_domain::types::{BrokerId, Uuid};
-use truemirror_wire::api::broker_lifecycle::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, Feature, Listener,
-};
+use truemirror_domain::types::BrokerId;
+use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;
+use uuid::Uuid;
 
 use super::cluster_info::ClusterInfo;
 use super::controllers::Controllers;
@@ -122,7 +122,7 @@ impl Registration<'_> {
     fn incarnation(&self) -> Uuid {
         let name = format!("{} {} {}", self.id, self.bind, self.address);
         let hash = digest(&SHA256, name.as_bytes());
-        Uuid(hash.as_ref().first_chunk().copied().unwrap_or_default())
+        Uuid::from_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default())
     }
 
     /// Registers the broker. It begins as [`BrokerState::Assignable`].
@@ -141,34 +141,35 @@ impl Registration<'_> {
             cordons,
         } = self.cluster_info;
 
-        let features = features.iter().map(|feature| Feature {
-            name: Arc::clone(&feature.name),
-            min_supported_version: feature.min_version,
-            max_supported_version: feature.max_version,
+        let features = features.iter().map(|feature| {
+            Feature::default()
+                .with_name(text(&feature.name))
+                .with_min_supported_version(feature.min_version)
+                .with_max_supported_version(feature.max_version)
         });
-        let request = BrokerRegistrationRequest {
-            broker_id: self.id,
-            cluster_id: Arc::clone(cluster_id),
-            incarnation_id,
-            listeners: vec![Listener {
-                name: Arc::clone(&listener.name),
-                host: self.address.host,
-                port: self.address.port,
-                security_protocol: listener.protocol,
-            }],
-            features: features.collect(),
-            rack: rack.clone(),
-            log_dirs: vec![directory],
-            ..BrokerRegistrationRequest::default()
-        };
+        let listener = Listener::default()
+            .with_name(text(&listener.name))
+            .with_host(text(&self.address.host))
+            .with_port(self.address.port)
+            .with_security_protocol(listener.protocol);
+        let request = BrokerRegistrationRequest::default()
+            .with_broker_id(self.id.0.into())
+            .with_cluster_id(text(cluster_id))
+            .with_incarnation_id(incarnation_id)
+            .with_listeners(vec![listener])
+            .with_features(features.collect())
+            .with_rack(rack.as_deref().map(text))
+            .with_log_dirs(vec![directory]);
 
         let response = controllers
-            .call(&request, |response| response.error_code)
+            .call(&request, |response| ErrorCode(response.error_code))
             .await?;
-        response.error_code.ok().map_err(|code| match code {
-            ErrorCode::CLUSTER_AUTHORIZATION_FAILED => controllers.denied("BrokerRegistration"),
-            code => refused(self.id, code),
-        })?;
+        ErrorCode(response.error_code)
+            .ok()
+            .map_err(|code| match code {
+                ErrorCode::CLUSTER_AUTHORIZATION_FAILED => controllers.denied("BrokerRegistration"),
+                code => refused(self.id, code),
+            })?;
 
         // Limit the heartbeat timeout to `LEASE`, because a later response would not show that we
         // are still alive. A frozen controller must also not keep us waiting until our session
@@ -280,25 +281,29 @@ impl HeartbeatTask {
     async fn run(mut self) {
         loop {
             let requested = *self.requested_state.borrow_and_update();
-            let request = BrokerHeartbeatRequest {
-                broker_id: self.id,
-                broker_epoch: self.epoch,
-                // We do not read the metadata log, so report that we have all of it. The controller
-                // unfences a broker only if this offset is past its last registration record, which
-                // can be later than the broker epoch.
-                current_metadata_offset: i64::MAX,
-                want_fence: requested.is_fenced(),
-                cordoned_log_dirs: self
-                    .directory
-                    .map(|directory| requested.cordoned(directory)),
-                ..BrokerHeartbeatRequest::default()
-            };
+            let cordoned = self
+                .directory
+                .map(|directory| requested.cordoned(directory));
+            // We do not read the metadata log, so report that we have all of it. The controller
+            // unfences a broker only if this offset is past its last registration record, which can
+            // be later than the broker epoch.
+            let request = BrokerHeartbeatRequest::default()
+                .with_broker_id(self.id.0.into())
+                .with_broker_epoch(self.epoch)
+                .with_current_metadata_offset(i64::MAX)
+                .with_want_fence(requested.is_fenced())
+                .with_cordoned_log_dirs(cordoned);
 
             let sent = Instant::now();
-            let code = |response: &BrokerHeartbeatResponse| response.error_code;
             let mut is_done = false;
-            match self.controllers.call(&request, code).await {
-                Ok(response) if response.error_code.is_none() => {
+            let call = self
+                .controllers
+                .call(&request, |response| ErrorCode(response.error_code));
+            match call
+                .await
+                .map(|response| (ErrorCode(response.error_code), response))
+            {
+                Ok((ErrorCode::NONE, response)) => {
                     is_done = response.is_fenced == requested.is_fenced();
                     self.statuses.send_replace(Some(HeartbeatStatus {
                         sent,
@@ -306,12 +311,12 @@ impl HeartbeatTask {
                         is_fenced: response.is_fenced,
                     }));
                 }
-                Ok(response) if ends_registration(response.error_code) => {
+                Ok((code, _)) if ends_registration(code) => {
                     self.statuses.send_replace(None);
                     return;
                 }
-                Ok(response) => {
-                    debug!(broker = self.id.0, code = %response.error_code, "the controller rejected a broker heartbeat");
+                Ok((code, _)) => {
+                    debug!(broker = self.id.0, %code, "the controller rejected a broker heartbeat");
                 }
                 Err(error) => {
                     debug!(broker = self.id.0, %error, "the controller did not respond to a broker heartbeat")
@@ -337,7 +342,10 @@ mod tests {
             (BrokerState::Unfenced, false, 1),
             (BrokerState::Fenced, true, 1),
         ] {
-            let found = (state.is_fenced(), state.cordoned(Uuid([7; 16])).len());
+            let found = (
+                state.is_fenced(),
+                state.cordoned(Uuid::from_bytes([7; 16])).len(),
+            );
             assert_eq!(found, (is_fenced, cordoned), "{state:?}");
         }
     }

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::api_versions_response::SupportedFeatureKey;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use truemirror_domain::takeover::{largest_rack, obeys_cordon};
 use truemirror_kafka::admin::{describe_broker_configs, effective};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_wire::api::admin::text;
-use truemirror_wire::api::api_versions::{ApiVersionsRequest, SupportedFeatureKey};
+use truemirror_wire::api::api_versions::versions_request;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::error::TakeoverError;
@@ -31,7 +32,7 @@ const PROTOCOLS: [(&str, i16); 4] = [
 ];
 
 /// The settings of the real brokers.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct ClusterInfo {
     pub(super) cluster_id: Arc<str>,
     /// The listener that brokers use among themselves.
@@ -211,11 +212,7 @@ pub(super) async fn describe(
     let listener = BrokerListener::of(|key| configs.get(key).cloned())
         .map_err(|error| TakeoverError::Refused(error.to_string()))?;
 
-    let request = ApiVersionsRequest {
-        client_software_name: "truemirror".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-    };
-    let versions = connection.call(&request, timeout).await;
+    let versions = connection.call(&versions_request(), timeout).await;
     let versions = versions.map_err(|error| TakeoverError::retriable(CONTEXT, &error))?;
     let mut finalized = versions.finalized_features.iter();
     let metadata_version = finalized.find(|feature| &*feature.name == "metadata.version");

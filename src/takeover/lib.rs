@@ -31,6 +31,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join, join_all, ready};
+use kafka_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
@@ -43,7 +44,6 @@ use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LogEnd, LogStart};
 use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_kafka::records::log::Log;
-use truemirror_wire::api::broker_lifecycle::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use truemirror_wire::error_code::ErrorCode;
 
 use self::admission::BrokerAuthenticator;
@@ -229,15 +229,13 @@ impl Takeover {
         let mut controllers = self.controllers();
 
         // No broker has this epoch, so the response says only whether we may send heartbeats.
-        let request = BrokerHeartbeatRequest {
-            broker_id: self.broker_id(),
-            broker_epoch: -1,
-            want_fence: true,
-            ..BrokerHeartbeatRequest::default()
-        };
-        let code = |response: &BrokerHeartbeatResponse| response.error_code;
+        let request = BrokerHeartbeatRequest::default()
+            .with_broker_id(self.broker_id().0.into())
+            .with_broker_epoch(-1)
+            .with_want_fence(true);
+        let code = |response: &BrokerHeartbeatResponse| ErrorCode(response.error_code);
         let response = controllers.call(&request, code).await?;
-        if response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
+        if code(&response) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
             return Err(controllers.denied("BrokerHeartbeat"));
         }
 

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use kafka_protocol::messages::BrokerHeartbeatRequest;
 use kafka_protocol::messages::DescribeClusterRequest;
 use tokio_util::task::TaskTracker;
 use truemirror_config::Security;
@@ -13,7 +14,6 @@ use truemirror_domain::side::Side;
 use truemirror_kafka::cluster::{Cluster, ClusterError, Lane};
 use truemirror_kafka::network::connection::ConnectionOptions;
 use truemirror_kafka::network::dial::Secured;
-use truemirror_wire::api::broker_lifecycle::BrokerHeartbeatRequest;
 
 use super::admission::supported_mechanism;
 use super::cluster_info::describe;

@@ -227,11 +227,6 @@ impl Reader {
         self.bytes.try_get_i16().map_err(|_| self.truncated(2))
     }
 
-    /// UINT16.
-    pub fn u16(&mut self) -> Result<u16, DecodeError> {
-        self.bytes.try_get_u16().map_err(|_| self.truncated(2))
-    }
-
     /// INT32.
     pub fn i32(&mut self) -> Result<i32, DecodeError> {
         self.bytes.try_get_i32().map_err(|_| self.truncated(4))
@@ -488,11 +483,6 @@ impl Writer {
     /// INT16.
     pub fn put_i16(&mut self, value: i16) {
         self.tail.put_i16(value);
-    }
-
-    /// UINT16.
-    pub fn put_u16(&mut self, value: u16) {
-        self.tail.put_u16(value);
     }
 
     /// INT32.

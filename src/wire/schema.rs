@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::{
-    BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId, TopicPartition, Uuid,
+    BrokerId, LeaderEpoch, ProducerEpoch, ProducerId, TopicId, TopicPartition,
 };
 
 use super::bounded::{DecodeError, Reader, Writer};
@@ -110,10 +110,12 @@ pub trait Request: Message + Translation<Self::Response> {
 pub trait Translation<Response>: Sized {
     /// A clone for the source cluster, with the mirror's topic prefix removed from all topic names.
     /// `None` if no name has to change.
-    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self>;
+    fn without_prefix(&self, _prefix: &TopicPrefix) -> Option<Self> {
+        None
+    }
 
     /// Adds the mirror's topic prefix to the topic names in a response from the source.
-    fn add_prefix(response: &mut Response, prefix: &TopicPrefix);
+    fn add_prefix(_response: &mut Response, _prefix: &TopicPrefix) {}
 
     /// True if the response tells where logs start.
     fn asks_for_log_starts(&self) -> bool {
@@ -151,7 +153,6 @@ number! {
     bool, 1, bool, put_bool;
     i8, 1, i8, put_i8;
     i16, 2, i16, put_i16;
-    u16, 2, u16, put_u16;
     i32, 4, i32, put_i32;
     i64, 8, i64, put_i64;
     [u8; 16], 16, uuid, put_uuid;
@@ -184,7 +185,6 @@ newtype! {
     ProducerId(i64);
     ProducerEpoch(i16);
     TopicId([u8; 16]);
-    Uuid([u8; 16]);
     ErrorCode(i16);
 }
 
@@ -421,6 +421,7 @@ macro_rules! wire_struct {
             }
 
             #[cfg(test)]
+            #[allow(unused_variables, reason = "a message may have no field")]
             fn sample(layout: $crate::schema::Layout, seed: &mut $crate::schema::Seed) -> Self {
                 Self {
                     $( $field: if ($($range)+).contains(&layout.version) {
@@ -517,10 +518,6 @@ impl Seed {
 
     fn i16(&mut self) -> i16 {
         i16::from_le_bytes(self.next_bits().to_le_bytes()[..2].try_into().unwrap())
-    }
-
-    fn u16(&mut self) -> u16 {
-        self.i16().cast_unsigned()
     }
 
     fn i32(&mut self) -> i32 {

@@ -12,16 +12,8 @@ use truemirror_domain::topics::prefix::TopicPrefix;
 use truemirror_domain::types::TopicPartition;
 
 use crate::api::admin::text;
-use crate::api::fetch::{FetchRequest, FetchResponse};
 use crate::api::list_offsets::{EARLIEST, ListOffsetsRequest, ListOffsetsResponse};
-use crate::api::producers::{DescribeProducersRequest, DescribeProducersResponse};
-use crate::api::share_offsets::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
-};
-use crate::api::{
-    api_versions, broker_lifecycle, groups, list_offsets, produce, producers, sasl, txn_markers,
-};
-use crate::mirror_rpc;
+use crate::api::{fetch, list_offsets, produce, sasl};
 use crate::schema::{Request, Translation};
 
 /// The resource type of topics, in ACLs and in configs.
@@ -30,33 +22,27 @@ const TOPIC: i8 = 2;
 /// Declares that these requests and their responses need no translation.
 macro_rules! untranslated {
     ($($request:ty,)+) => {$(
-        impl Translation<<$request as Request>::Response> for $request {
-            fn without_prefix(&self, _: &TopicPrefix) -> Option<Self> {
-                None
-            }
-
-            fn add_prefix(_: &mut <Self as Request>::Response, _: &TopicPrefix) {}
-        }
+        impl Translation<<$request as Request>::Response> for $request {}
     )+};
 }
 
 // Neither these requests nor their responses have a field for the name of a topic.
 untranslated! {
     admin::AlterClientQuotasRequest,
+    admin::ApiVersionsRequest,
+    admin::BrokerHeartbeatRequest,
+    admin::BrokerRegistrationRequest,
     admin::DescribeClientQuotasRequest,
     admin::DescribeClusterRequest,
     admin::DescribeUserScramCredentialsRequest,
     admin::EndTxnRequest,
+    admin::FindCoordinatorRequest,
+    admin::HeartbeatRequest,
+    admin::InitProducerIdRequest,
+    admin::LeaveGroupRequest,
     admin::ListGroupsRequest,
     admin::ListTransactionsRequest,
     admin::UnregisterBrokerRequest,
-    api_versions::ApiVersionsRequest,
-    broker_lifecycle::BrokerHeartbeatRequest,
-    broker_lifecycle::BrokerRegistrationRequest,
-    groups::FindCoordinatorRequest,
-    groups::HeartbeatRequest,
-    groups::LeaveGroupRequest,
-    producers::InitProducerIdRequest,
     sasl::SaslAuthenticateRequest,
     sasl::SaslHandshakeRequest,
 }
@@ -83,41 +69,15 @@ untranslated! {
     admin::DescribeTopicPartitionsRequest,
     admin::ElectLeadersRequest,
     admin::IncrementalAlterConfigsRequest,
+    admin::JoinGroupRequest,
     admin::ListPartitionReassignmentsRequest,
     admin::OffsetCommitRequest,
     admin::OffsetDeleteRequest,
-    groups::JoinGroupRequest,
-    groups::SyncGroupRequest,
+    admin::SyncGroupRequest,
+    admin::WriteTxnMarkersRequest,
     list_offsets::ListReplicaOffsetsRequest,
     list_offsets::ListTieredOffsetsRequest,
     produce::ProduceRequest,
-    txn_markers::WriteTxnMarkersRequest,
-}
-
-// These requests go to a process of truemirror, never to a broker.
-untranslated! {
-    mirror_rpc::AbandonSourceRequest,
-    mirror_rpc::BeginSwitchRequest,
-    mirror_rpc::CancelSwitchRequest,
-    mirror_rpc::DeleteClusterMirrorRequest,
-    mirror_rpc::DescribeApplicationsRequest,
-    mirror_rpc::DescribeClusterMirrorsRequest,
-    mirror_rpc::DescribeCopiesRequest,
-    mirror_rpc::DescribeFollowersRequest,
-    mirror_rpc::DescribeReadinessRequest,
-    mirror_rpc::DescribeSignsRequest,
-    mirror_rpc::DescribeStopsRequest,
-    mirror_rpc::FinishMirrorRequest,
-    mirror_rpc::ListClusterMirrorsRequest,
-    mirror_rpc::PauseMirrorTopicsRequest,
-    mirror_rpc::PermitRepairsRequest,
-    mirror_rpc::ReadMirrorStatesRequest,
-    mirror_rpc::RecoverMirrorTopicsRequest,
-    mirror_rpc::ReportCommandRequest,
-    mirror_rpc::ResumeMirrorTopicsRequest,
-    mirror_rpc::StartMirrorTopicsRequest,
-    mirror_rpc::StopMirrorTopicsRequest,
-    mirror_rpc::WriteMirrorStatesRequest,
 }
 
 /// A field with the name of a topic.
@@ -151,38 +111,97 @@ impl Name for StrBytes {
     }
 }
 
-impl Translation<FetchResponse> for FetchRequest {
-    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
-        let mut request = self.clone();
-        for fetched in &mut request.topics {
-            fetched.topic.rename_to_original(prefix);
-        }
-        for forgotten in &mut request.forgotten_topics_data {
-            forgotten.topic.rename_to_original(prefix);
-        }
-        Some(request)
-    }
+/// Declares the fields with topic names in a request, in its response, or in both.
+macro_rules! translated {
+    ($($kind:ty {
+        $(request($request:ident) => $originals:expr,)?
+        $(response($response:ident) => $copies:expr,)?
+    })+) => {$(
+        impl Translation<<$kind as Request>::Response> for $kind {
+            $(fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
+                let mut $request = self.clone();
+                $originals.for_each(|name| name.rename_to_original(prefix));
+                Some($request)
+            })?
 
-    fn add_prefix(response: &mut FetchResponse, prefix: &TopicPrefix) {
-        for fetched in &mut response.responses {
-            fetched.topic.rename_to_copy(prefix);
+            $(fn add_prefix($response: &mut <Self as Request>::Response, prefix: &TopicPrefix) {
+                $copies.for_each(|name| name.rename_to_copy(prefix));
+            })?
         }
-    }
+    )+};
 }
 
-impl Translation<admin::DescribeLogDirsResponse> for admin::DescribeLogDirsRequest {
-    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
-        let mut request = self.clone();
-        for described in request.topics.iter_mut().flatten() {
-            described.topic.0.rename_to_original(prefix);
-        }
-        Some(request)
+translated! {
+    admin::CreateAclsRequest {
+        request(request) => request.creations.iter_mut()
+            .filter(|acl| acl.resource_type == TOPIC)
+            .map(|acl| &mut acl.resource_name),
     }
-
-    fn add_prefix(response: &mut admin::DescribeLogDirsResponse, prefix: &TopicPrefix) {
-        for described in response.results.iter_mut().flat_map(|dir| &mut dir.topics) {
-            described.name.0.rename_to_copy(prefix);
-        }
+    admin::DeleteAclsRequest {
+        request(request) => request.filters.iter_mut()
+            .filter(|filter| filter.resource_type_filter == TOPIC)
+            .flat_map(|filter| &mut filter.resource_name_filter),
+        response(response) => response.filter_results.iter_mut()
+            .flat_map(|result| &mut result.matching_acls)
+            .filter(|acl| acl.resource_type == TOPIC)
+            .map(|acl| &mut acl.resource_name),
+    }
+    admin::DescribeConfigsRequest {
+        request(request) => request.resources.iter_mut()
+            .filter(|resource| resource.resource_type == TOPIC)
+            .map(|resource| &mut resource.resource_name),
+        response(response) => response.results.iter_mut()
+            .filter(|result| result.resource_type == TOPIC)
+            .map(|result| &mut result.resource_name),
+    }
+    admin::DescribeLogDirsRequest {
+        request(request) => request.topics.iter_mut().flatten().map(|topic| &mut topic.topic.0),
+        response(response) => response.results.iter_mut()
+            .flat_map(|directory| &mut directory.topics)
+            .map(|topic| &mut topic.name.0),
+    }
+    admin::DescribeProducersRequest {
+        request(request) => request.topics.iter_mut().map(|topic| &mut topic.name.0),
+        response(response) => response.topics.iter_mut().map(|topic| &mut topic.name.0),
+    }
+    // truemirror always asks for all topics of a group.
+    admin::DescribeShareGroupOffsetsRequest {
+        response(response) => response.groups.iter_mut()
+            .flat_map(|group| &mut group.topics)
+            .map(|topic| &mut topic.topic_name.0),
+    }
+    admin::DescribeTransactionsRequest {
+        response(response) => response.transaction_states.iter_mut()
+            .flat_map(|transaction| &mut transaction.topics)
+            .map(|topic| &mut topic.topic.0),
+    }
+    admin::MetadataRequest {
+        request(request) => request.topics.iter_mut().flatten()
+            .filter_map(|topic| Some(&mut topic.name.as_mut()?.0)),
+        response(response) => response.topics.iter_mut()
+            .filter_map(|topic| Some(&mut topic.name.as_mut()?.0)),
+    }
+    // truemirror always asks for all topics of a group. Version 7 answers for one group, and later
+    // versions answer for a list of groups.
+    admin::OffsetFetchRequest {
+        response(response) => response.groups.iter_mut()
+            .flat_map(|group| &mut group.topics)
+            .map(|topic| &mut topic.name.0)
+            .chain(response.topics.iter_mut().map(|topic| &mut topic.name.0)),
+    }
+    admin::OffsetForLeaderEpochRequest {
+        request(request) => request.topics.iter_mut().map(|topic| &mut topic.topic.0),
+        response(response) => response.topics.iter_mut().map(|topic| &mut topic.topic.0),
+    }
+    fetch::FetchRequest {
+        request(request) => request.topics.iter_mut()
+            .map(|fetched| &mut fetched.topic)
+            .chain(request.forgotten_topics_data.iter_mut().map(|forgotten| &mut forgotten.topic)),
+        response(response) => response.responses.iter_mut().map(|fetched| &mut fetched.topic),
+    }
+    list_offsets::ListMaxTimestampRequest {
+        request(request) => request.topics.iter_mut().map(|topic| &mut topic.name),
+        response(response) => response.topics.iter_mut().map(|topic| &mut topic.name),
     }
 }
 
@@ -227,91 +246,6 @@ impl Translation<ListOffsetsResponse> for ListOffsetsRequest {
     }
 }
 
-impl Translation<list_offsets::ListMaxTimestampResponse> for list_offsets::ListMaxTimestampRequest {
-    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
-        let mut request = self.clone();
-        for topic in &mut request.topics {
-            topic.name.rename_to_original(prefix);
-        }
-        Some(request)
-    }
-
-    fn add_prefix(response: &mut list_offsets::ListMaxTimestampResponse, prefix: &TopicPrefix) {
-        for topic in &mut response.topics {
-            topic.name.rename_to_copy(prefix);
-        }
-    }
-}
-
-impl Translation<admin::OffsetForLeaderEpochResponse> for admin::OffsetForLeaderEpochRequest {
-    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
-        let mut request = self.clone();
-        for requested in &mut request.topics {
-            requested.topic.0.rename_to_original(prefix);
-        }
-        Some(request)
-    }
-
-    fn add_prefix(response: &mut admin::OffsetForLeaderEpochResponse, prefix: &TopicPrefix) {
-        for result in &mut response.topics {
-            result.topic.0.rename_to_copy(prefix);
-        }
-    }
-}
-
-impl Translation<DescribeProducersResponse> for DescribeProducersRequest {
-    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
-        let mut request = self.clone();
-        for topic in &mut request.topics {
-            topic.name.rename_to_original(prefix);
-        }
-        Some(request)
-    }
-
-    fn add_prefix(response: &mut DescribeProducersResponse, prefix: &TopicPrefix) {
-        for topic in &mut response.topics {
-            topic.name.rename_to_copy(prefix);
-        }
-    }
-}
-
-impl Translation<admin::MetadataResponse> for admin::MetadataRequest {
-    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
-        let mut request = self.clone();
-        let topics = request.topics.iter_mut().flatten();
-        for name in topics.flat_map(|topic| &mut topic.name) {
-            name.0.rename_to_original(prefix);
-        }
-        Some(request)
-    }
-
-    fn add_prefix(response: &mut admin::MetadataResponse, prefix: &TopicPrefix) {
-        for name in response.topics.iter_mut().flat_map(|topic| &mut topic.name) {
-            name.0.rename_to_copy(prefix);
-        }
-    }
-}
-
-impl Translation<admin::DescribeConfigsResponse> for admin::DescribeConfigsRequest {
-    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
-        let mut request = self.clone();
-        for resource in &mut request.resources {
-            if resource.resource_type == TOPIC {
-                resource.resource_name.rename_to_original(prefix);
-            }
-        }
-        Some(request)
-    }
-
-    fn add_prefix(response: &mut admin::DescribeConfigsResponse, prefix: &TopicPrefix) {
-        for result in &mut response.results {
-            if result.resource_type == TOPIC {
-                result.resource_name.rename_to_copy(prefix);
-            }
-        }
-    }
-}
-
 impl Translation<admin::DescribeAclsResponse> for admin::DescribeAclsRequest {
     fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
         let mut request = self.clone();
@@ -343,90 +277,6 @@ impl Translation<admin::DescribeAclsResponse> for admin::DescribeAclsRequest {
     }
 }
 
-impl Translation<admin::CreateAclsResponse> for admin::CreateAclsRequest {
-    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
-        let mut request = self.clone();
-        for creation in &mut request.creations {
-            if creation.resource_type == TOPIC {
-                creation.resource_name.rename_to_original(prefix);
-            }
-        }
-        Some(request)
-    }
-
-    /// The response has no names.
-    fn add_prefix(_: &mut admin::CreateAclsResponse, _: &TopicPrefix) {}
-}
-
-impl Translation<admin::DeleteAclsResponse> for admin::DeleteAclsRequest {
-    fn without_prefix(&self, prefix: &TopicPrefix) -> Option<Self> {
-        let mut request = self.clone();
-        for filter in &mut request.filters {
-            if filter.resource_type_filter == TOPIC
-                && let Some(name) = &mut filter.resource_name_filter
-            {
-                name.rename_to_original(prefix);
-            }
-        }
-        Some(request)
-    }
-
-    fn add_prefix(response: &mut admin::DeleteAclsResponse, prefix: &TopicPrefix) {
-        let results = response.filter_results.iter_mut();
-        for acl in results.flat_map(|result| &mut result.matching_acls) {
-            if acl.resource_type == TOPIC {
-                acl.resource_name.rename_to_copy(prefix);
-            }
-        }
-    }
-}
-
-impl Translation<admin::OffsetFetchResponse> for admin::OffsetFetchRequest {
-    /// truemirror always asks for all topics of a group.
-    fn without_prefix(&self, _: &TopicPrefix) -> Option<Self> {
-        None
-    }
-
-    fn add_prefix(response: &mut admin::OffsetFetchResponse, prefix: &TopicPrefix) {
-        // Version 7 answers for one group, and later versions answer for a list of groups.
-        for topic in &mut response.topics {
-            topic.name.0.rename_to_copy(prefix);
-        }
-        let groups = response.groups.iter_mut();
-        for topic in groups.flat_map(|group| &mut group.topics) {
-            topic.name.0.rename_to_copy(prefix);
-        }
-    }
-}
-
-impl Translation<DescribeShareGroupOffsetsResponse> for DescribeShareGroupOffsetsRequest {
-    /// truemirror always asks for all topics of a group.
-    fn without_prefix(&self, _: &TopicPrefix) -> Option<Self> {
-        None
-    }
-
-    fn add_prefix(response: &mut DescribeShareGroupOffsetsResponse, prefix: &TopicPrefix) {
-        let groups = response.groups.iter_mut();
-        for topic in groups.flat_map(|group| &mut group.topics) {
-            topic.topic_name.rename_to_copy(prefix);
-        }
-    }
-}
-
-impl Translation<admin::DescribeTransactionsResponse> for admin::DescribeTransactionsRequest {
-    /// The request has only transactional ids.
-    fn without_prefix(&self, _: &TopicPrefix) -> Option<Self> {
-        None
-    }
-
-    fn add_prefix(response: &mut admin::DescribeTransactionsResponse, prefix: &TopicPrefix) {
-        let transactions = response.transaction_states.iter_mut();
-        for added in transactions.flat_map(|transaction| &mut transaction.topics) {
-            added.topic.0.rename_to_copy(prefix);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::fmt::Debug;
@@ -434,7 +284,7 @@ mod tests {
     use kafka_protocol::messages::*;
 
     use super::{PatternType, Request, TOPIC, TopicPrefix, Translation, text};
-    use crate::api::{fetch, list_offsets, producers, share_offsets};
+    use crate::api::{fetch, list_offsets};
 
     const ORIGINAL: &str = "orders";
     const COPY: &str = "east.orders";
@@ -497,8 +347,8 @@ mod tests {
             OffsetForLeaderEpochRequest::default().with_topics(vec![topic.with_topic(text(name))])
         });
         request_gets_original(|name| {
-            let topic = with!(producers::TopicRequest, name = name.into());
-            with!(producers::DescribeProducersRequest, topics = vec![topic])
+            let topic = with!(describe_producers_request::TopicRequest, name = text(name));
+            with!(DescribeProducersRequest, topics = vec![topic])
         });
         request_gets_original(|name| {
             let topic = metadata_request::MetadataRequestTopic::default();
@@ -561,9 +411,12 @@ mod tests {
             let topic = offset_for_leader_epoch_response::OffsetForLeaderTopicResult::default();
             OffsetForLeaderEpochResponse::default().with_topics(vec![topic.with_topic(text(name))])
         });
-        response_gets_copy::<producers::DescribeProducersRequest>(|name| {
-            let topic = with!(producers::TopicResponse, name = name.into());
-            with!(producers::DescribeProducersResponse, topics = vec![topic])
+        response_gets_copy::<DescribeProducersRequest>(|name| {
+            let topic = with!(
+                describe_producers_response::TopicResponse,
+                name = text(name)
+            );
+            with!(DescribeProducersResponse, topics = vec![topic])
         });
         response_gets_copy::<MetadataRequest>(|name| {
             let topic = metadata_response::MetadataResponseTopic::default();
@@ -591,13 +444,14 @@ mod tests {
             let transaction = TransactionState::default().with_topics(vec![topic]);
             DescribeTransactionsResponse::default().with_transaction_states(vec![transaction])
         });
-        response_gets_copy::<share_offsets::DescribeShareGroupOffsetsRequest>(|name| {
-            let topic = with!(share_offsets::DescribedShareTopic, topic_name = name.into());
-            let group = with!(share_offsets::DescribedShareGroup, topics = vec![topic]);
-            with!(
-                share_offsets::DescribeShareGroupOffsetsResponse,
-                groups = vec![group]
-            )
+        response_gets_copy::<DescribeShareGroupOffsetsRequest>(|name| {
+            use describe_share_group_offsets_response::*;
+            let topic = with!(
+                DescribeShareGroupOffsetsResponseTopic,
+                topic_name = text(name)
+            );
+            let group = with!(DescribeShareGroupOffsetsResponseGroup, topics = vec![topic]);
+            with!(DescribeShareGroupOffsetsResponse, groups = vec![group])
         });
         response_gets_copy::<OffsetFetchRequest>(|name| {
             use offset_fetch_response::{

@@ -29,6 +29,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
+use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use truemirror_domain::side::Side;
@@ -39,11 +41,9 @@ use truemirror_kafka::cluster::leaders::TopicMetadata;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Topics};
 use truemirror_kafka::network::connection::Connection;
 use truemirror_kafka::offsets::delete_records_unchecked;
+use truemirror_wire::api::markers::{abort_marker, marker_results};
 use truemirror_wire::api::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
-use truemirror_wire::api::txn_markers::{
-    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use truemirror_wire::batch::{ProducerStamp, rewrite_header};
 use truemirror_wire::bounded::Reader;
@@ -143,7 +143,9 @@ impl Job {
             let request = self.produce(batches, TopicId::default());
             steps.push(Step::Produce(request));
             let markers = vec![self.marker(producer, partitions, true)];
-            steps.push(Step::Markers(WriteTxnMarkersRequest { markers }));
+            steps.push(Step::Markers(
+                WriteTxnMarkersRequest::default().with_markers(markers),
+            ));
         }
         steps
     }
@@ -159,7 +161,9 @@ impl Job {
             steps.push(Step::Produce(request));
         }
         let markers = vec![self.marker(producer, &[0], false)];
-        steps.push(Step::Markers(WriteTxnMarkersRequest { markers }));
+        steps.push(Step::Markers(
+            WriteTxnMarkersRequest::default().with_markers(markers),
+        ));
         steps
     }
 
@@ -261,16 +265,12 @@ impl Job {
         partitions: &[i32],
         commit: bool,
     ) -> WritableTxnMarker {
-        WritableTxnMarker {
-            producer_id,
-            producer_epoch: ProducerEpoch(0),
-            transaction_result: commit,
-            topics: vec![WritableTxnMarkerTopic {
-                name: Arc::clone(&self.topic),
-                partition_indexes: partitions.to_vec(),
-            }],
-            coordinator_epoch: 0,
+        let first = TopicPartition::of(&self.topic, 0);
+        let mut marker = abort_marker(&first, producer_id, ProducerEpoch(0));
+        for topic in &mut marker.topics {
+            topic.partition_indexes = partitions.to_vec();
         }
+        marker.with_transaction_result(commit)
     }
 
     /// `count` control batches for each of the partitions, as truemirror fills a hole.
@@ -279,9 +279,7 @@ impl Job {
             let marker = self.marker(producer_id(*partition), &[*partition], false);
             std::iter::repeat_n(marker, count)
         });
-        Step::Markers(WriteTxnMarkersRequest {
-            markers: markers.collect(),
-        })
+        Step::Markers(WriteTxnMarkersRequest::default().with_markers(markers.collect()))
     }
 
     /// The loop's requests at one broker for the partitions that it leads.
@@ -398,16 +396,8 @@ fn check_produced(response: &ProduceResponse) {
 }
 
 fn check_marked(response: &WriteTxnMarkersResponse) {
-    for marker in &response.markers {
-        for topic in &marker.topics {
-            for partition in &topic.partitions {
-                check(
-                    "WriteTxnMarkers",
-                    partition.partition_index,
-                    partition.error_code,
-                );
-            }
-        }
+    for ((_, _, partition), code) in marker_results(response) {
+        check("WriteTxnMarkers", partition, code);
     }
 }
 

@@ -6,15 +6,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, Bytes};
+use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use truemirror_wire::api::admin::text;
-use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use truemirror_wire::bounded::Reader;
 use truemirror_wire::frame::{RequestHeader, SegmentedFrame, encode_response};
 use truemirror_wire::schema::Request;
@@ -78,15 +79,13 @@ pub(crate) fn flat(mut frame: SegmentedFrame) -> Bytes {
 
 /// The ApiVersions response of a broker that supports every version we use.
 pub(crate) fn all_versions() -> ApiVersionsResponse {
-    let api_keys = (0..100).map(|api_key| ApiVersion {
-        api_key,
-        min_version: 0,
-        max_version: 20,
+    let api_keys = (0..100).map(|api_key| {
+        ApiVersion::default()
+            .with_api_key(api_key)
+            .with_min_version(0)
+            .with_max_version(20)
     });
-    ApiVersionsResponse {
-        api_keys: api_keys.collect(),
-        ..Default::default()
-    }
+    ApiVersionsResponse::default().with_api_keys(api_keys.collect())
 }
 
 /// Serves one stream. ApiVersions is answered with [`all_versions`] unless `reply` handles it.

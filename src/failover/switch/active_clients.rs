@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::describe_producers_response::ProducerState;
 use tokio::time::sleep;
 use truemirror_domain::names::abridged;
 use truemirror_domain::state_topic::switch::Fencing;
@@ -17,7 +18,6 @@ use truemirror_kafka::consumer_groups::readers::{active_groups, members_in_words
 use truemirror_kafka::offsets::OffsetKind::LogEnd;
 use truemirror_kafka::offsets::transactions;
 use truemirror_sync::access::denials::Denials;
-use truemirror_wire::api::producers::ProducerState;
 
 use super::context::Switcher;
 use super::ends::read_offsets;
@@ -203,8 +203,6 @@ fn producer_lines(
 
 #[cfg(test)]
 mod tests {
-    use truemirror_domain::types::ProducerId;
-
     use super::*;
 
     const NOW_MS: i64 = 1_000_000;
@@ -232,12 +230,10 @@ mod tests {
     }
 
     fn producer(age_ms: i64, transaction_start: i64) -> ProducerState {
-        ProducerState {
-            producer_id: ProducerId(7),
-            last_timestamp: NOW_MS - age_ms,
-            current_txn_start_offset: transaction_start,
-            ..ProducerState::default()
-        }
+        ProducerState::default()
+            .with_producer_id(7.into())
+            .with_last_timestamp(NOW_MS - age_ms)
+            .with_current_txn_start_offset(transaction_start)
     }
 
     #[test]
@@ -245,10 +241,7 @@ mod tests {
         let recent = || producer(RECENT_MS, NO_TRANSACTION);
         let old = || producer(RECENT_MS + 1, NO_TRANSACTION);
         let open = || producer(RECENT_MS + 1, 0);
-        let ours = ProducerState {
-            producer_id: ProducerId(i64::MAX),
-            ..recent()
-        };
+        let ours = recent().with_producer_id(i64::MAX.into());
 
         let cases = [
             (old(), old(), ""),

@@ -5,10 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use truemirror_domain::types::{ProducerEpoch, ProducerId};
-use truemirror_wire::api::txn_markers::{
-    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
-};
+use kafka_protocol::messages::WriteTxnMarkersRequest;
+use truemirror_domain::types::{ProducerEpoch, ProducerId, TopicPartition};
+use truemirror_wire::api::markers::{abort_marker, marker_results};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::describe_cluster;
@@ -43,24 +42,13 @@ pub async fn marker_access(
     // the broker version, so the request itself is the test. Brokers check the permission before
     // they look up the partition. This marker names a partition that cannot exist, so it reaches no
     // log.
-    let marker = WritableTxnMarker {
-        producer_id: ProducerId(0),
-        producer_epoch: ProducerEpoch(0),
-        topics: vec![WritableTxnMarkerTopic {
-            name: Arc::clone(topic),
-            partition_indexes: vec![i32::MAX],
-        }],
-        ..WritableTxnMarker::default()
-    };
-    let request = WriteTxnMarkersRequest {
-        markers: vec![marker],
-    };
+    let absent = TopicPartition::of(topic, i32::MAX);
+    let marker = abort_marker(&absent, ProducerId(0), ProducerEpoch(0));
+    let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
     let response = connection.call(&request, timeout).await?;
 
-    let topics = response.markers.iter().flat_map(|marker| &marker.topics);
-    let mut results = topics.flat_map(|topic| &topic.partitions);
     let is_denied =
-        results.any(|result| result.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+        marker_results(&response).any(|(_, code)| code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     Ok(if is_denied {
         MarkerAccess::Denied
     } else {

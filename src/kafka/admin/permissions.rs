@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{DescribeTransactionsRequest, MetadataRequest};
 use truemirror_wire::api::admin::text;
-use truemirror_wire::api::groups::FindCoordinatorRequest;
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::network::connection::{Connection, RequestError};

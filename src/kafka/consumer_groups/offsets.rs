@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
+use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -19,7 +20,9 @@ use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::groups::{GroupKind, group_kind};
 use truemirror_domain::types::{BrokerId, TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
-use truemirror_wire::api::groups::{FindCoordinatorRequest, FindCoordinatorResponse};
+use truemirror_wire::api::coordinators::{
+    Coordinator, FIRST_BATCHED, GROUP, find_coordinators, found_coordinators,
+};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::cluster::{Cluster, Lane};
@@ -35,11 +38,7 @@ use crate::network::connection::{Connection, RequestError};
 use crate::offsets::OffsetKind;
 use crate::offsets::log_ends::{EndsError, LogEnds};
 
-/// `FindCoordinatorRequest.CoordinatorType.GROUP`.
-const GROUP: i8 = 0;
-
-/// The first version of FindCoordinator, and of OffsetFetch, that asks for several groups at once.
-const FIRST_BATCHED_FIND_COORDINATOR: i16 = 4;
+/// The first version of OffsetFetch that asks for several groups at once.
 const FIRST_BATCHED_OFFSET_FETCH: i16 = 8;
 
 /// The maximum number of keys in one FindCoordinator request. The response has only one broker for
@@ -460,24 +459,25 @@ pub(crate) async fn coordinators_of_type(
 ) -> Result<BTreeMap<Arc<str>, Result<BrokerId, ErrorCode>>, GroupCallError> {
     let connection = cluster.any(Lane::Control).await?;
     let version = connection.version_of::<FindCoordinatorRequest>();
-    let at_once = match version.map_err(RequestError::from)? {
-        ..FIRST_BATCHED_FIND_COORDINATOR => 1,
+    let version = version.map_err(RequestError::from)?;
+    let at_once = match version {
+        ..FIRST_BATCHED => 1,
         _ => COORDINATORS_AT_ONCE,
     };
 
     let calls = keys.chunks(at_once).map(async |keys| {
-        let request = FindCoordinatorRequest {
-            key: keys.first().cloned().unwrap_or_default(),
-            key_type,
-            coordinator_keys: keys.to_vec(),
-        };
+        let request = find_coordinators(version, key_type, keys);
         let response = cluster.ask_any(&connection, &request, timeout).await?;
-        Ok::<_, RequestError>(coordinators_in(keys, response))
+        Ok::<_, RequestError>(found_coordinators(request, response))
     });
 
     let mut coordinators = BTreeMap::new();
-    for response in join_all(calls).await {
-        coordinators.extend(response?);
+    for found in join_all(calls).await {
+        coordinators.extend(
+            found?
+                .iter()
+                .map(|one| (one.key.as_str().into(), broker_of(one))),
+        );
     }
 
     let known = cluster.leaders();
@@ -488,29 +488,12 @@ pub(crate) async fn coordinators_of_type(
     Ok(coordinators)
 }
 
-fn coordinators_in(
-    groups: &[Arc<str>],
-    response: FindCoordinatorResponse,
-) -> Vec<(Arc<str>, Result<BrokerId, ErrorCode>)> {
-    let coordinator = |code: ErrorCode, broker: BrokerId| {
-        code.ok()?;
-        if broker.0 < 0 {
-            return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-        }
-        Ok(broker)
-    };
-
-    // An old version responds for one group, and has no list.
-    if response.coordinators.is_empty() {
-        let result = coordinator(response.error_code, response.node_id);
-        let group = groups.iter().take(1).cloned();
-        return group.map(|group| (group, result)).collect();
+fn broker_of(coordinator: &Coordinator) -> Result<BrokerId, ErrorCode> {
+    ErrorCode(coordinator.error_code).ok()?;
+    if coordinator.node_id.0 < 0 {
+        return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
-
-    let entries = response.coordinators.into_iter();
-    entries
-        .map(|entry| (entry.key, coordinator(entry.error_code, entry.node_id)))
-        .collect()
+    Ok(BrokerId(coordinator.node_id.0))
 }
 
 /// Commits offsets of a consumer group, or sets start offsets of a share group, at this

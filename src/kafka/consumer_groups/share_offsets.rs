@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use kafka_protocol::messages::AlterShareGroupOffsetsRequest;
+use kafka_protocol::messages::DescribeShareGroupOffsetsRequest;
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponseTopic,
 };
 use truemirror_domain::groups::shares::ShareState;
 use truemirror_domain::types::{TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
-use truemirror_wire::api::share_offsets::{
-    DescribeShareGroupOffsetsRequest, DescribedShareGroup, DescribedShareTopic, RequestedShareGroup,
-};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::consumer_groups::committed::{
@@ -75,12 +77,12 @@ pub(super) async fn describe_shares(
 ) -> Result<BTreeMap<Arc<str>, ShareStates>, RequestError> {
     let mut by_group = BTreeMap::new();
     for group in describe_all_topics(connection, groups, timeout).await? {
-        let states = match group.error_code {
+        let states = match ErrorCode(group.error_code) {
             ErrorCode::NONE => states_in(group.topics),
             ErrorCode::GROUP_ID_NOT_FOUND => Ok(BTreeMap::new()),
             code => Err(code),
         };
-        by_group.insert(group.group_id, states);
+        by_group.insert(group.group_id.as_str().into(), states);
     }
     Ok(by_group)
 }
@@ -92,7 +94,7 @@ async fn describe_all_topics(
     connection: &Connection,
     groups: &[Arc<str>],
     timeout: Duration,
-) -> Result<Vec<DescribedShareGroup>, RequestError> {
+) -> Result<Vec<DescribeShareGroupOffsetsResponseGroup>, RequestError> {
     let mut described = Vec::new();
     for groups in groups.chunks(GROUPS_AT_ONCE) {
         let requests: Vec<_> = groups.iter().map(request_for_all_topics).collect();
@@ -107,13 +109,10 @@ async fn describe_all_topics(
 }
 
 fn request_for_all_topics(group: &Arc<str>) -> DescribeShareGroupOffsetsRequest {
-    let requested = RequestedShareGroup {
-        group_id: Arc::clone(group),
-        topics: None,
-    };
-    DescribeShareGroupOffsetsRequest {
-        groups: vec![requested],
-    }
+    let requested = DescribeShareGroupOffsetsRequestGroup::default()
+        .with_group_id(text(group))
+        .with_topics(None);
+    DescribeShareGroupOffsetsRequest::default().with_groups(vec![requested])
 }
 
 /// The topics of these share groups, including those without a start offset. `None` if their
@@ -125,22 +124,22 @@ pub async fn share_group_topics(
 ) -> Result<Option<Vec<Arc<str>>>, RequestError> {
     let groups = describe_all_topics(connection, groups, timeout).await?;
 
-    let mut codes = groups.iter().map(|group| group.error_code);
+    let mut codes = groups.iter().map(|group| ErrorCode(group.error_code));
     if codes.any(is_retriable_group_error) {
         return Ok(None);
     }
 
     let topics = groups.iter().flat_map(|group| &group.topics);
-    let names = topics.map(|topic| Arc::clone(&topic.topic_name));
+    let names = topics.map(|topic| topic.topic_name.as_str().into());
     Ok(Some(names.collect()))
 }
 
-fn states_in(topics: Vec<DescribedShareTopic>) -> ShareStates {
+fn states_in(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> ShareStates {
     // Each partition has its own share coordinator, so a single partition can be temporarily
     // unavailable. The whole group then fails, so that the partition is not mistaken for one
     // without an offset.
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    let mut codes = partitions.map(|partition| partition.error_code);
+    let mut codes = partitions.map(|partition| ErrorCode(partition.error_code));
     let is_retriable = |code: &ErrorCode| {
         *code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && is_retriable_group_error(*code)
     };
@@ -151,13 +150,14 @@ fn states_in(topics: Vec<DescribedShareTopic>) -> ShareStates {
     let mut states = BTreeMap::new();
     for topic in topics {
         for partition in topic.partitions {
-            if partition.error_code.is_none() && partition.start_offset >= 0 {
+            if ErrorCode(partition.error_code).is_none() && partition.start_offset >= 0 {
                 // A lag of -1 means unknown. A lower one means that the log has lost records.
                 let state = ShareState {
                     start_offset: partition.start_offset,
                     lag: (partition.lag >= 0).then_some(partition.lag),
                 };
-                let name = TopicPartition::of(&topic.topic_name, partition.partition_index);
+                let name =
+                    TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
                 states.insert(name, state);
             }
         }

@@ -3,18 +3,22 @@
 //! LeaveGroup. It also defines their timeouts and errors. `GroupMember` decides when to send them.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kafka_protocol::messages::{
+    FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
+    SyncGroupRequest,
+};
+use kafka_protocol::protocol::StrBytes;
 use tokio::time::timeout;
 use truemirror_domain::release::OlderVersion;
 use truemirror_domain::types::{BrokerId, TopicPartition};
-use truemirror_wire::api::groups::{
-    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest,
-    JoinGroupRequest, JoinGroupRequestProtocol, LeaveGroupRequest, MemberIdentity,
-    SyncGroupRequest, SyncGroupRequestAssignment,
-};
+use truemirror_wire::api::admin::text;
+use truemirror_wire::api::coordinators::{GROUP, find_coordinators, found_coordinators};
 use truemirror_wire::bounded::{DecodeError, EncodeError};
 use truemirror_wire::consumer_protocol::{
     ConsumerProtocolSubscription, PROTOCOL, PROTOCOL_TYPE, encode,
@@ -27,9 +31,6 @@ use super::{GroupError, GroupOptions, StateTopicName};
 use crate::cluster::{Cluster, ClusterError, Lane, Topics};
 use crate::network::connect::{Address, ConnectError};
 use crate::network::connection::{Connection, Pending, RequestError};
-
-/// `FindCoordinatorRequest.CoordinatorType.GROUP`.
-const GROUP: i8 = 0;
 
 /// Why a request has no usable response.
 #[derive(Debug, thiserror::Error)]
@@ -80,8 +81,8 @@ impl From<CallError> for MemberError {
 #[derive(Debug)]
 pub(super) struct Calls {
     cluster: Cluster,
-    group_id: Arc<str>,
-    instance_id: Arc<str>,
+    group_id: GroupId,
+    instance_id: StrBytes,
     session_timeout: Duration,
     state_topic: StateTopicName,
     coordinator: Option<BrokerId>,
@@ -91,8 +92,8 @@ impl Calls {
     pub(super) fn new(cluster: Cluster, options: &GroupOptions) -> Self {
         Self {
             cluster,
-            group_id: Arc::clone(&options.group_id),
-            instance_id: Arc::clone(&options.identity.sidecar_id),
+            group_id: text(&options.group_id),
+            instance_id: text(&options.identity.sidecar_id),
             session_timeout: options.session_timeout,
             state_topic: options.state_topic.clone(),
             coordinator: None,
@@ -137,30 +138,38 @@ impl Calls {
 
     async fn find_coordinator(&self) -> Result<BrokerId, CallError> {
         let connection = self.cluster.any(Lane::Control).await?;
-        let request = FindCoordinatorRequest {
-            key: Arc::clone(&self.group_id),
-            key_type: GROUP,
-            coordinator_keys: vec![Arc::clone(&self.group_id)],
-        };
+        let version = connection.version_of::<FindCoordinatorRequest>();
+        let keys = [self.group_id.as_str().into()];
+        let request = find_coordinators(version.map_err(RequestError::from)?, GROUP, &keys);
 
         let response = self
             .cluster
             .ask_any(&connection, &request, self.short_timeout())
             .await?;
-        let coordinator = read_coordinator(response)?;
+        let coordinator = found_coordinators(request, response)
+            .pop()
+            .unwrap_or_default();
+        let api = FindCoordinatorRequest::NAME;
+        ErrorCode(coordinator.error_code)
+            .ok()
+            .map_err(|code| CallError::Refused { api, code })?;
+        let broker = BrokerId(coordinator.node_id.0);
+        if coordinator.host.is_empty() || broker.0 < 0 {
+            return Err(CallError::NoCoordinator);
+        }
 
         // Connections use the address in the metadata, so make sure that it matches the
         // coordinator's.
         let address = Address {
-            host: coordinator.host,
+            host: coordinator.host.as_str().into(),
             port: u16::try_from(coordinator.port).unwrap_or_default(),
         };
         let leaders = self.cluster.leaders();
-        let known = leaders.brokers.get(&coordinator.node_id);
+        let known = leaders.brokers.get(&broker);
         if known.is_none_or(|node| node.address != address) {
             self.cluster.refresh(Topics::Named(Vec::new())).await?;
         }
-        Ok(coordinator.node_id)
+        Ok(broker)
     }
 
     /// Returns a connection to the coordinator, and finds the coordinator first if it is unknown.
@@ -182,26 +191,25 @@ impl Calls {
     /// the error code.
     pub(super) async fn heartbeat(
         &mut self,
-        member_id: &Arc<str>,
+        member_id: &StrBytes,
         generation_id: i32,
     ) -> Result<(Duration, ErrorCode), CallError> {
         let connection = self.connection(Lane::Heartbeat).await?;
-        let request = HeartbeatRequest {
-            group_id: Arc::clone(&self.group_id),
-            generation_id,
-            member_id: Arc::clone(member_id),
-            group_instance_id: Some(Arc::clone(&self.instance_id)),
-        };
+        let request = HeartbeatRequest::default()
+            .with_group_id(self.group_id.clone())
+            .with_generation_id(generation_id)
+            .with_member_id(member_id.clone())
+            .with_group_instance_id(Some(self.instance_id.clone()));
         let sent = boot_time();
         let response = connection.call(&request, self.short_timeout()).await?;
-        Ok((sent, response.error_code))
+        Ok((sent, ErrorCode(response.error_code)))
     }
 
     /// Queues a JoinGroup with our identity and the partitions that this member still owns.
     pub(super) fn join(
         &self,
         connection: &Connection,
-        member_id: &Arc<str>,
+        member_id: &StrBytes,
         join_data: JoinData<'_>,
     ) -> Result<Pending<JoinGroupRequest>, CallError> {
         let subscription = ConsumerProtocolSubscription {
@@ -212,19 +220,18 @@ impl Calls {
             rack_id: None,
         };
 
-        let request = JoinGroupRequest {
-            group_id: Arc::clone(&self.group_id),
-            session_timeout_ms: millis(self.session_timeout),
-            rebalance_timeout_ms: millis(self.rebalance_timeout()),
-            member_id: Arc::clone(member_id),
-            group_instance_id: Some(Arc::clone(&self.instance_id)),
-            protocol_type: PROTOCOL_TYPE.into(),
-            protocols: vec![JoinGroupRequestProtocol {
-                name: PROTOCOL.into(),
-                metadata: encode(&subscription)?,
-            }],
-            reason: Some(join_data.reason.into()),
-        };
+        let protocol = JoinGroupRequestProtocol::default()
+            .with_name(text(PROTOCOL))
+            .with_metadata(encode(&subscription)?);
+        let request = JoinGroupRequest::default()
+            .with_group_id(self.group_id.clone())
+            .with_session_timeout_ms(millis(self.session_timeout))
+            .with_rebalance_timeout_ms(millis(self.rebalance_timeout()))
+            .with_member_id(member_id.clone())
+            .with_group_instance_id(Some(self.instance_id.clone()))
+            .with_protocol_type(text(PROTOCOL_TYPE))
+            .with_protocols(vec![protocol])
+            .with_reason(Some(text(join_data.reason)));
         Ok(connection.enqueue(&request, self.long_timeout()))
     }
 
@@ -232,38 +239,39 @@ impl Calls {
     pub(super) fn sync(
         &self,
         connection: &Connection,
-        member_id: &Arc<str>,
+        member_id: &StrBytes,
         generation_id: i32,
         assignments: Vec<SyncGroupRequestAssignment>,
     ) -> Pending<SyncGroupRequest> {
-        let request = SyncGroupRequest {
-            group_id: Arc::clone(&self.group_id),
-            generation_id,
-            member_id: Arc::clone(member_id),
-            group_instance_id: Some(Arc::clone(&self.instance_id)),
-            protocol_type: Some(PROTOCOL_TYPE.into()),
-            protocol_name: Some(PROTOCOL.into()),
-            assignments,
-        };
+        let request = SyncGroupRequest::default()
+            .with_group_id(self.group_id.clone())
+            .with_generation_id(generation_id)
+            .with_member_id(member_id.clone())
+            .with_group_instance_id(Some(self.instance_id.clone()))
+            .with_protocol_type(Some(text(PROTOCOL_TYPE)))
+            .with_protocol_name(Some(text(PROTOCOL)))
+            .with_assignments(assignments);
         connection.enqueue(&request, self.long_timeout())
     }
 
     /// Removes this member from the group.
-    pub(super) async fn leave(&mut self, member_id: &Arc<str>) -> Result<(), CallError> {
+    pub(super) async fn leave(&mut self, member_id: &StrBytes) -> Result<(), CallError> {
         let connection = self.connection(Lane::Heartbeat).await?;
-        let request = LeaveGroupRequest {
-            group_id: Arc::clone(&self.group_id),
-            members: vec![MemberIdentity {
-                member_id: Arc::clone(member_id),
-                group_instance_id: Some(Arc::clone(&self.instance_id)),
-                reason: Some("the process is leaving the group".into()),
-            }],
-        };
+        let member = MemberIdentity::default()
+            .with_member_id(member_id.clone())
+            .with_group_instance_id(Some(self.instance_id.clone()))
+            .with_reason(Some(text("the process is leaving the group")));
+        let request = LeaveGroupRequest::default()
+            .with_group_id(self.group_id.clone())
+            .with_members(vec![member]);
         let response = connection.call(&request, self.short_timeout()).await?;
 
         // A top-level error takes precedence over the error of our member.
-        let member_code = response.members.first().map(|member| member.error_code);
-        let code = response.error_code.ok().err().or(member_code);
+        let member_code = response
+            .members
+            .first()
+            .map(|member| ErrorCode(member.error_code));
+        let code = ErrorCode(response.error_code).ok().err().or(member_code);
         match code.unwrap_or_default() {
             // A member that the coordinator does not know has already left.
             ErrorCode::NONE | ErrorCode::UNKNOWN_MEMBER_ID => Ok(()),
@@ -282,33 +290,6 @@ pub(super) struct JoinData<'a> {
     pub(super) generation: i32,
     pub(super) user_data: Bytes,
     pub(super) reason: &'a str,
-}
-
-/// Reads the coordinator from a response of any version.
-fn read_coordinator(response: FindCoordinatorResponse) -> Result<Coordinator, CallError> {
-    let of_old_version = Coordinator {
-        node_id: response.node_id,
-        host: response.host,
-        port: response.port,
-        error_code: response.error_code,
-        ..Default::default()
-    };
-    let coordinator = response
-        .coordinators
-        .into_iter()
-        .next()
-        .unwrap_or(of_old_version);
-
-    if let Err(code) = coordinator.error_code.ok() {
-        return Err(CallError::Refused {
-            api: FindCoordinatorRequest::NAME,
-            code,
-        });
-    }
-    if coordinator.host.is_empty() || coordinator.node_id.0 < 0 {
-        return Err(CallError::NoCoordinator);
-    }
-    Ok(coordinator)
 }
 
 fn millis(time: Duration) -> i32 {

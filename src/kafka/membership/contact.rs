@@ -98,7 +98,7 @@ impl GroupMember {
             }
 
             self.heartbeat_due = Instant::now() + self.calls.heartbeat_interval();
-            let member_id = Arc::clone(&self.member_id);
+            let member_id = self.member_id.clone();
             let heartbeat = self.calls.heartbeat(&member_id, generation);
             let heartbeat = tokio::select! {
                 response = &mut response => {

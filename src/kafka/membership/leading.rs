@@ -5,11 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kafka_protocol::protocol::StrBytes;
 use tracing::warn;
 use truemirror_domain::assign::offers::{Offer, Offers, assign_offered};
 use truemirror_domain::assign::{self, Assignment, Member, Shares, Work};
 use truemirror_domain::types::{BrokerId, TopicPartition};
-use truemirror_wire::api::groups::{JoinGroupResponseMember, SyncGroupRequestAssignment};
 use truemirror_wire::bounded::{DecodeError, EncodeError};
 use truemirror_wire::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupData, MemberData, decode, encode,
@@ -133,7 +135,7 @@ const BEFORE_FIRST_GENERATION: i32 = 0;
 
 /// A member as it joined.
 struct Joined {
-    member_id: Arc<str>,
+    member_id: StrBytes,
     data: MemberData,
     member: Member,
     /// Its report on what it cannot reach over the network.
@@ -147,10 +149,8 @@ fn read_subscription(
     generation: i32,
     state_topic: &StateTopicName,
 ) -> Joined {
-    let id = joined
-        .group_instance_id
-        .as_ref()
-        .unwrap_or(&joined.member_id);
+    let instance = joined.group_instance_id.as_ref();
+    let id = &Arc::from(instance.unwrap_or(&joined.member_id).as_str());
     let subscription: ConsumerProtocolSubscription = decode(joined.metadata.clone())
         .unwrap_or_else(|error| {
             warn!(
@@ -182,7 +182,7 @@ fn read_subscription(
             .collect(),
     };
     Joined {
-        member_id: Arc::clone(&joined.member_id),
+        member_id: joined.member_id.clone(),
         data,
         member,
         reports,
@@ -289,10 +289,9 @@ fn encode_assignments(
             assigned_partitions: state_topic.to_group_names(share.into_iter().flatten()),
             user_data: Some(paths::encode(&group, reports)?),
         };
-        messages.push(SyncGroupRequestAssignment {
-            member_id: Arc::clone(&joined.member_id),
-            assignment: encode(&envelope)?,
-        });
+        let message =
+            SyncGroupRequestAssignment::default().with_member_id(joined.member_id.clone());
+        messages.push(message.with_assignment(encode(&envelope)?));
     }
     Ok(messages)
 }
@@ -452,11 +451,10 @@ mod tests {
             generation_id: generation,
             ..Default::default()
         };
-        JoinGroupResponseMember {
-            member_id: format!("{id}-1234").into(),
-            group_instance_id: Some(id.into()),
-            metadata: encode(&subscription).unwrap(),
-        }
+        JoinGroupResponseMember::default()
+            .with_member_id(format!("{id}-1234").into())
+            .with_group_instance_id(Some(id.to_owned().into()))
+            .with_metadata(encode(&subscription).unwrap())
     }
 
     fn given(assignments: &[SyncGroupRequestAssignment]) -> Vec<(Vec<i32>, bool)> {

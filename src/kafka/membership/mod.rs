@@ -43,15 +43,15 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse, SyncGroupRequest};
+use kafka_protocol::protocol::StrBytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use truemirror_domain::assign::spacing::check_spacing;
 use truemirror_domain::error_chain::chain;
-use truemirror_wire::api::groups::{
-    JoinGroupRequest, JoinGroupResponse, SyncGroupRequest, SyncGroupRequestAssignment,
-};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::schema::Request;
 
@@ -87,7 +87,7 @@ pub struct GroupMember {
     mailbox: Arc<Mailbox>,
     lease: Lease,
     /// The id that the coordinator gave this process; empty before the first response.
-    member_id: Arc<str>,
+    member_id: StrBytes,
     /// The generation of the last assignment; -1 before the first.
     generation: i32,
     continuity: Continuity,
@@ -260,11 +260,11 @@ impl GroupMember {
                 .await_with_heartbeats(&connection, pending, self.generation)
                 .await?;
 
-            match response.error_code {
+            match ErrorCode(response.error_code) {
                 ErrorCode::NONE => {
                     self.lease.renew(sent);
                     let is_new = self.member_id != response.member_id;
-                    self.member_id = Arc::clone(&response.member_id);
+                    self.member_id = response.member_id.clone();
                     let version = connection.version_of::<JoinGroupRequest>();
                     let names_leader = version.is_ok_and(|version| version >= NAMES_LEADER);
                     // An older coordinator does not tell a restarted member that it leads. So a
@@ -307,7 +307,7 @@ impl GroupMember {
         let response = self
             .await_with_heartbeats(connection, pending, generation)
             .await?;
-        if let Err(code) = response.error_code.ok() {
+        if let Err(code) = ErrorCode(response.error_code).ok() {
             return Err(self.on_refusal(SyncGroupRequest::NAME, code));
         }
 

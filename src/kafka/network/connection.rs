@@ -15,13 +15,14 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, api_versions_response};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
-use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::api::api_versions::versions_request;
 use truemirror_wire::api::fetch::{FetchRequest, LAST_BY_NAME, LAST_FOR_CONSUMERS};
 use truemirror_wire::api::produce::{LAST_WITH_ADDED_PARTITIONS, ProduceRequest};
 use truemirror_wire::bounded::{DecodeError, Reader};
@@ -616,13 +617,6 @@ impl Handle {
     }
 }
 
-fn versions_request() -> ApiVersionsRequest {
-    ApiVersionsRequest {
-        client_software_name: "truemirror".into(),
-        client_software_version: env!("CARGO_PKG_VERSION").into(),
-    }
-}
-
 /// Requests the broker's API versions. A broker that does not support our version of ApiVersions
 /// responds in version 0 with UNSUPPORTED_VERSION (35), usually with its range (KIP-511). The
 /// request is then repeated in a version that the broker supports.
@@ -643,8 +637,11 @@ async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, 
             read_versions,
         );
         let response = handle.pending::<ApiVersionsRequest>(outcome).await?;
-        if response.error_code.is_none() {
-            let range = |api: &ApiVersion| (api.api_key, (api.min_version, api.max_version));
+        let code = ErrorCode(response.error_code);
+        if code.is_none() {
+            let range = |api: &api_versions_response::ApiVersion| {
+                (api.api_key, (api.min_version, api.max_version))
+            };
             return Ok(response.api_keys.iter().map(range).collect());
         }
 
@@ -653,7 +650,7 @@ async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, 
             .iter()
             .find(|api| api.api_key == ApiVersionsRequest::API_KEY)
             .map_or(min, |api| api.max_version.clamp(min, max));
-        if response.error_code != ErrorCode::UNSUPPORTED_VERSION || named >= version {
+        if code != ErrorCode::UNSUPPORTED_VERSION || named >= version {
             return Err(RequestError::UnsupportedVersion(UnsupportedVersion {
                 api: ApiVersionsRequest::NAME,
                 min,
@@ -679,9 +676,7 @@ fn read_versions(version: i16, reader: &mut Reader) -> Result<ApiVersionsRespons
         return decode_response::<ApiVersionsRequest>(version, reader);
     }
 
-    let without_list = |_| ApiVersionsResponse {
-        error_code: ErrorCode::UNSUPPORTED_VERSION,
-        ..Default::default()
-    };
+    let without_list =
+        |_| ApiVersionsResponse::default().with_error_code(ErrorCode::UNSUPPORTED_VERSION.0);
     Ok(decode_response::<ApiVersionsRequest>(0, reader).unwrap_or_else(without_list))
 }

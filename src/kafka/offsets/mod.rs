@@ -13,16 +13,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::DeleteRecordsRequest;
+use kafka_protocol::messages::DescribeProducersRequest;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::describe_producers_response::ProducerState;
 use truemirror_domain::gate::Clearance;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::api::list_offsets::{
     EARLIEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use truemirror_wire::api::producers::{DescribeProducersRequest, ProducerState, TopicRequest};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::network::connection::{Connection, RequestError};
@@ -169,19 +171,20 @@ pub async fn describe_producers(
     timeout: Duration,
 ) -> Result<PerPartition<Vec<ProducerState>>, RequestError> {
     let partitions = requested.iter().map(|name| (name, name.partition));
-    let request = DescribeProducersRequest {
-        topics: by_topic(partitions, |name, partition_indexes| TopicRequest {
-            name,
-            partition_indexes,
-        }),
-    };
+    let topics = by_topic(partitions, |name, indexes| {
+        let topic = TopicRequest::default().with_name(text(&name));
+        topic.with_partition_indexes(indexes)
+    });
+    let request = DescribeProducersRequest::default().with_topics(topics);
 
     let response = connection.call(&request, timeout).await?;
     let mut results = HashMap::new();
     for topic in response.topics {
+        let topic_name = topic.name.as_str().into();
         for partition in topic.partitions {
-            let name = TopicPartition::of(&topic.name, partition.partition_index);
-            let result = partition_result(partition.error_code, partition.error_message);
+            let name = TopicPartition::of(&topic_name, partition.partition_index);
+            let message = partition.error_message.as_deref().map(Arc::from);
+            let result = partition_result(ErrorCode(partition.error_code), message);
             results.insert(name, result.map(|()| partition.active_producers));
         }
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use kafka_protocol::messages::describe_producers_response::ProducerState;
 use kafka_protocol::messages::{
     DescribeTransactionsRequest, ListTransactionsRequest, ProducerId as Id,
 };
@@ -17,7 +18,6 @@ use truemirror_domain::failback::transactions::{PendingMarker, UndecidedRecords}
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, ProducerId, TopicPartition};
 use truemirror_wire::api::admin::text;
-use truemirror_wire::api::producers::ProducerState;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::log_ends::by_leader;
@@ -242,7 +242,7 @@ pub fn recent_producers(
         // standby, and a mirror wrote to it.
         for state in states
             .iter()
-            .filter(|state| !is_of_truemirror(state.producer_id))
+            .filter(|state| !is_of_truemirror(ProducerId(state.producer_id.0)))
         {
             let has_open_transaction = state.current_txn_start_offset >= 0;
             if has_open_transaction || state.last_timestamp >= since_ms {
@@ -267,7 +267,7 @@ pub async fn undecided_records(
         states.sort_by_key(|state| state.current_txn_start_offset);
         undecided.extend(states.into_iter().map(|state| UndecidedRecords {
             partition: partition.clone(),
-            producer_id: state.producer_id,
+            producer_id: ProducerId(state.producer_id.0),
             start_offset: state.current_txn_start_offset,
         }));
     }

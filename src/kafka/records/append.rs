@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka_protocol::messages::WriteTxnMarkersRequest;
+use kafka_protocol::messages::describe_producers_response::ProducerState;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 use truemirror_domain::append::{
@@ -17,12 +19,9 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::types::{
     BrokerId, Codec, LeaderEpoch, ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition,
 };
+use truemirror_wire::api::markers::{abort_marker, marker_results};
 use truemirror_wire::api::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
-};
-use truemirror_wire::api::producers::ProducerState;
-use truemirror_wire::api::txn_markers::{
-    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 use truemirror_wire::encode::{BatchOptions, EncodeError, encode_batch};
 use truemirror_wire::error_code::ErrorCode;
@@ -71,7 +70,7 @@ pub fn classify(response: &PartitionProduceResponse) -> Response {
 pub fn entry_of(producers: &[ProducerState], producer_id: ProducerId) -> Option<ProducerEntry> {
     let state = producers
         .iter()
-        .find(|producer| producer.producer_id == producer_id)?;
+        .find(|producer| producer.producer_id == producer_id.0)?;
     Some(ProducerEntry {
         epoch: ProducerEpoch(i16::try_from(state.producer_epoch).ok()?),
         last_sequence: (state.last_sequence >= 0).then_some(Sequence(state.last_sequence)),
@@ -289,25 +288,11 @@ impl LogAppender {
         connection: &Connection,
         producer_id: ProducerId,
     ) -> Option<ErrorCode> {
-        let marker = WritableTxnMarker {
-            producer_id,
-            producer_epoch: ProducerEpoch(0),
-            transaction_result: false,
-            topics: vec![WritableTxnMarkerTopic {
-                name: Arc::clone(&self.partition.topic),
-                partition_indexes: vec![self.partition.partition],
-            }],
-            coordinator_epoch: 0,
-        };
-        let request = WriteTxnMarkersRequest {
-            markers: vec![marker],
-        };
+        let marker = abort_marker(&self.partition, producer_id, ProducerEpoch(0));
+        let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
 
         match connection.call(&request, self.request_timeout).await {
-            Ok(response) => {
-                let topic = response.markers.first()?.topics.first()?;
-                Some(topic.partitions.first()?.error_code)
-            }
+            Ok(response) => marker_results(&response).map(|(_, code)| code).next(),
             Err(RequestError::UnsupportedVersion(_)) => Some(ErrorCode::UNSUPPORTED_VERSION),
             Err(_) => None,
         }

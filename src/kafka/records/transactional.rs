@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka_protocol::messages::InitProducerIdRequest;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, EndTxnRequest};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -25,7 +26,6 @@ use truemirror_wire::api::admin::text;
 use truemirror_wire::api::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
-use truemirror_wire::api::producers::InitProducerIdRequest;
 use truemirror_wire::encode::{BatchOptions, EncodeError, encode_batch};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
@@ -123,21 +123,19 @@ impl TransactionalProducer {
         transactional_id: Arc<str>,
         timeout_ms: u16,
     ) -> Result<Self, ProducerError> {
-        let request = InitProducerIdRequest {
-            transactional_id: Some(Arc::clone(&transactional_id)),
-            transaction_timeout_ms: timeout_ms.into(),
-            ..InitProducerIdRequest::default()
-        };
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(text(&transactional_id)))
+            .with_transaction_timeout_ms(timeout_ms.into());
         let response = call_coordinator(cluster, &transactional_id, &request, |response| {
-            response.error_code
+            ErrorCode(response.error_code)
         })
         .await?;
 
         Ok(Self {
             cluster: cluster.clone(),
             transactional_id,
-            producer_id: response.producer_id,
-            epoch: response.producer_epoch,
+            producer_id: ProducerId(response.producer_id.0),
+            epoch: ProducerEpoch(response.producer_epoch),
             transaction_timeout: Duration::from_millis(timeout_ms.into()),
             next_sequences: BTreeMap::new(),
             added: BTreeSet::new(),

@@ -6,18 +6,16 @@
 //! Wide holes use a separate connection, so that they never delay a small hole.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use tokio::time::Instant;
 use truemirror_domain::append::FillResponse;
 use truemirror_domain::types::{ProducerEpoch, ProducerId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::connection::RequestError;
-use truemirror_wire::api::txn_markers::{
-    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
-};
+use truemirror_wire::api::markers::{abort_marker, marker_results};
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::context::Context;
@@ -57,7 +55,7 @@ impl Fillers {
         cx: &Context,
     ) -> Self {
         let end = partition.machine().acknowledged_end().saturating_add(count);
-        partition.late_requests_mut().sent(end, Instant::now());
+        partition.late_requests.sent(end, Instant::now());
         if count <= FEW {
             partition.hole_sent(cx);
         }
@@ -94,7 +92,7 @@ impl Markers {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let Some(broker) = partition.destination().broker() else {
+        let Some(broker) = partition.destination.broker() else {
             return partition.drive(effects, |machine| machine.filled(FillResponse::Lost));
         };
 
@@ -162,7 +160,7 @@ impl Markers {
             if response == FillResponse::Lost
                 && let Some(partition) = partitions.get_mut(tag.key)
             {
-                partition.late_requests_mut().filler_lost(Instant::now());
+                partition.late_requests.filler_lost(Instant::now());
             }
             if let Some(partition) = partitions.current(tag) {
                 if response == FillResponse::Written && !lane.is_wide {
@@ -235,21 +233,14 @@ pub(super) fn request<'f>(sent: impl IntoIterator<Item = &'f Fillers>) -> WriteT
         .into_iter()
         .filter(|fillers| fillers.permit.covers(&fillers.partition));
     let markers = permitted.flat_map(|fillers| {
-        let marker = WritableTxnMarker {
-            producer_id: fillers.producer_id,
-            producer_epoch: fillers.producer_epoch,
-            transaction_result: false,
-            topics: vec![WritableTxnMarkerTopic {
-                name: Arc::clone(&fillers.partition.topic),
-                partition_indexes: vec![fillers.partition.partition],
-            }],
-            coordinator_epoch: 0,
-        };
+        let marker = abort_marker(
+            &fillers.partition,
+            fillers.producer_id,
+            fillers.producer_epoch,
+        );
         std::iter::repeat_n(marker, usize::try_from(fillers.count).unwrap_or(0))
     });
-    WriteTxnMarkersRequest {
-        markers: markers.collect(),
-    }
+    WriteTxnMarkersRequest::default().with_markers(markers.collect())
 }
 
 /// Matches the response to the partitions that were sent. The broker returns one result per
@@ -261,16 +252,11 @@ pub(super) fn responses<'f>(
 ) -> Vec<FillResponse> {
     let mut codes: FxHashMap<(ProducerId, &str, i32), ErrorCode> =
         FxHashMap::with_capacity_and_hasher(response.markers.len(), FxBuildHasher);
-    for marker in &response.markers {
-        for topic in &marker.topics {
-            for partition in &topic.partitions {
-                let place = (marker.producer_id, &*topic.name, partition.partition_index);
-                // An error takes precedence over a success for the same partition.
-                let code = codes.entry(place).or_insert(ErrorCode::NONE);
-                if code.is_none() {
-                    *code = partition.error_code;
-                }
-            }
+    for (place, result) in marker_results(response) {
+        // An error takes precedence over a success for the same partition.
+        let code = codes.entry(place).or_insert(ErrorCode::NONE);
+        if code.is_none() {
+            *code = result;
         }
     }
 
@@ -292,14 +278,14 @@ pub(super) fn responses<'f>(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::LazyLock;
+    use std::sync::{Arc, LazyLock};
 
+    use kafka_protocol::messages::write_txn_markers_response::{
+        WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+    };
     use truemirror_domain::append::AppendFailure;
     use truemirror_kafka::membership::GroupHandle;
     use truemirror_kafka::network::connection::UnsupportedVersion;
-    use truemirror_wire::api::txn_markers::{
-        WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
-    };
 
     use super::*;
     use crate::ownership::{Ownership, WritePermits};
@@ -348,27 +334,26 @@ mod tests {
         let markers = request(&sent).markers;
         let ids: Vec<i64> = markers.iter().map(|marker| marker.producer_id.0).collect();
         assert_eq!(ids, [100, 101, 101, 102, 103]);
-        let result = |index: i32, error_code| WritableTxnMarkerResult {
-            producer_id: ProducerId(100 + i64::from(index)),
-            topics: vec![WritableTxnMarkerTopicResult {
-                name: "t".into(),
-                partitions: vec![WritableTxnMarkerPartitionResult {
-                    partition_index: index,
-                    error_code,
-                }],
-            }],
+        let result = |index: i32, code: ErrorCode| {
+            let partition = WritableTxnMarkerPartitionResult::default()
+                .with_partition_index(index)
+                .with_error_code(code.0);
+            let topic = WritableTxnMarkerTopicResult::default()
+                .with_name(truemirror_wire::api::admin::text("t"))
+                .with_partitions(vec![partition]);
+            WritableTxnMarkerResult::default()
+                .with_producer_id((100 + i64::from(index)).into())
+                .with_topics(vec![topic])
         };
         let fenced = ErrorCode::INVALID_PRODUCER_EPOCH;
         let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         // In any order, and an error is not hidden by a success of the same partition.
-        let response = WriteTxnMarkersResponse {
-            markers: vec![
-                result(2, denied),
-                result(1, fenced),
-                result(1, ErrorCode::NONE),
-                result(0, ErrorCode::NONE),
-            ],
-        };
+        let response = WriteTxnMarkersResponse::default().with_markers(vec![
+            result(2, denied),
+            result(1, fenced),
+            result(1, ErrorCode::NONE),
+            result(0, ErrorCode::NONE),
+        ]);
         assert_eq!(
             responses(&sent, &response),
             [

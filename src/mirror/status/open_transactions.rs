@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use truemirror_domain::partition::{Event, HeldBack, State};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::OpenTransaction;
-use truemirror_domain::types::{BrokerId, TopicId, TopicPartition};
+use truemirror_domain::types::{BrokerId, ProducerId, TopicId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::offsets::describe_producers;
 use truemirror_kafka::records::log::Log;
@@ -163,7 +163,7 @@ async fn read(cluster: Cluster, broker: BrokerId, queries: Vec<Query>) -> Respon
             producers.find(|producer| producer.current_txn_start_offset == start_offset)
         {
             let transaction = OpenTransaction {
-                producer_id: holder.producer_id,
+                producer_id: ProducerId(holder.producer_id.0),
                 producer_epoch: holder.producer_epoch,
                 start_offset,
                 started_at_ms: first_timestamp(&cluster, query).await.filter(|ms| *ms >= 0),

@@ -12,6 +12,10 @@ use kafka_protocol::messages::{
     IncrementalAlterConfigsRequest, ListGroupsRequest, MetadataRequest, OffsetCommitRequest,
     OffsetFetchRequest,
 };
+use kafka_protocol::messages::{
+    DescribeProducersRequest, FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest,
+    LeaveGroupRequest, SyncGroupRequest, WriteTxnMarkersRequest,
+};
 use tokio_util::task::TaskTracker;
 use truemirror_config as config;
 use truemirror_domain::error_chain::chain;
@@ -23,13 +27,8 @@ use truemirror_kafka::network::connection::{Connection, ConnectionOptions, Unsup
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::errors::is_access_failure;
 use truemirror_wire::api::fetch::FetchRequest;
-use truemirror_wire::api::groups::{
-    FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, SyncGroupRequest,
-};
 use truemirror_wire::api::list_offsets::ListOffsetsRequest;
 use truemirror_wire::api::produce::ProduceRequest;
-use truemirror_wire::api::producers::DescribeProducersRequest;
-use truemirror_wire::api::txn_markers::WriteTxnMarkersRequest;
 use truemirror_wire::schema::Request;
 
 use super::cause::{RowCause, RowFinding};

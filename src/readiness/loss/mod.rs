@@ -37,7 +37,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::turn::History;
 use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
-use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_domain::types::{ProducerId, TopicId, TopicPartition};
 use truemirror_inventory::logs::{Copies, Originals, SourceOffsets, lacks_partition};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, PartitionMetadata};
 use truemirror_kafka::offsets::OffsetKind::LogEnd;
@@ -418,7 +418,7 @@ impl LossMeter<'_> {
             .into_iter()
             .filter(|producer| producer.current_txn_start_offset >= 0)
             .map(|producer| UncommittedTransaction {
-                producer_id: producer.producer_id,
+                producer_id: ProducerId(producer.producer_id.0),
                 start_offset: producer.current_txn_start_offset,
                 records: None,
             });

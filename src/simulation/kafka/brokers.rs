@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use kafka_protocol::messages::WriteTxnMarkersRequest;
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -11,7 +12,6 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_host::random::random;
 use truemirror_host::simulated::Listener;
 use truemirror_wire::api::fetch::FetchRequest;
-use truemirror_wire::api::txn_markers::WriteTxnMarkersRequest;
 use truemirror_wire::bounded::Reader;
 use truemirror_wire::frame::RequestHeader;
 use truemirror_wire::schema::Request;

@@ -15,11 +15,14 @@ use kafka_protocol::messages::{
     ElectLeadersResponse, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
+use kafka_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
+    BrokerRegistrationResponse,
+};
 use tokio::time::{Instant, sleep};
-use truemirror_domain::types::Uuid;
-use truemirror_wire::api::broker_lifecycle::*;
 use truemirror_wire::api::fetch::FetchRequest;
 use truemirror_wire::error_code::ErrorCode;
+use uuid::Uuid;
 
 use super::partition::{Electorate, Partition};
 use super::{Kafka, State};
@@ -114,7 +117,7 @@ impl State {
         });
         let mut response = BrokerRegistrationResponse::default();
         if is_taken {
-            response.error_code = ErrorCode::DUPLICATE_BROKER_REGISTRATION;
+            response.error_code = ErrorCode::DUPLICATE_BROKER_REGISTRATION.0;
             return response;
         }
 
@@ -122,7 +125,7 @@ impl State {
         response.broker_epoch = self.changes.try_into().unwrap();
         self.guest = Some(Guest {
             id: request.broker_id.0,
-            host: Arc::clone(&request.listeners[0].host),
+            host: request.listeners[0].host.as_str().into(),
             port: request.listeners[0].port,
             is_fenced: true,
             incarnation: request.incarnation_id,
@@ -144,7 +147,7 @@ impl State {
                 response.is_fenced = request.want_fence;
                 self.settle_partitions();
             }
-            Some(_) | None => response.error_code = ErrorCode::STALE_BROKER_EPOCH,
+            Some(_) | None => response.error_code = ErrorCode::STALE_BROKER_EPOCH.0,
         }
         response
     }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -19,12 +21,16 @@ use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
     OffsetFetchRequest, OffsetFetchResponse,
 };
+use kafka_protocol::messages::{
+    FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse,
+    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, SyncGroupRequest,
+    SyncGroupResponse,
+};
 use tokio::time::Instant;
 use truemirror_domain::access::acls::{Operation, ResourceType};
-use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_domain::types::TopicPartition;
 use truemirror_host::random::random;
 use truemirror_wire::api::admin::text;
-use truemirror_wire::api::groups::*;
 use truemirror_wire::consumer_protocol::{ConsumerProtocolSubscription, encode};
 use truemirror_wire::error_code::ErrorCode;
 
@@ -105,7 +111,7 @@ impl Group {
     }
 
     /// Checks the identity of the member that sent a request, and renews its session.
-    fn contact(&mut self, instance: Option<&Arc<str>>, id: &str) -> Result<(), ErrorCode> {
+    fn contact(&mut self, instance: Option<&str>, id: &str) -> Result<(), ErrorCode> {
         self.advance();
         match self.members.get_mut(instance.unwrap()) {
             None => Err(ErrorCode::UNKNOWN_MEMBER_ID),
@@ -129,12 +135,12 @@ impl Group {
 
     /// Adds a member or lets it rejoin, and starts a rebalance. Returns the member id.
     fn join(&mut self, request: &JoinGroupRequest) -> Result<Arc<str>, ErrorCode> {
-        let instance = request.group_instance_id.as_ref();
+        let instance = request.group_instance_id.as_deref();
         let id: Arc<str> = if request.member_id.is_empty() {
             format!("member-{}", random::<u32>()).into()
         } else {
             self.contact(instance, &request.member_id)?;
-            Arc::clone(&request.member_id)
+            request.member_id.as_str().into()
         };
 
         self.rebalance();
@@ -145,7 +151,7 @@ impl Group {
             session: Duration::from_millis(request.session_timeout_ms.try_into().unwrap()),
             last_contact: Instant::now(),
         };
-        self.members.insert(Arc::clone(instance.unwrap()), member);
+        self.members.insert(instance.unwrap().into(), member);
         Ok(id)
     }
 
@@ -157,7 +163,7 @@ impl Group {
         id: &Arc<str>,
         generation: i32,
     ) -> Result<Option<JoinGroupResponse>, ErrorCode> {
-        self.contact(request.group_instance_id.as_ref(), id)?;
+        self.contact(request.group_instance_id.as_deref(), id)?;
         if self.generation == generation {
             return Ok(None);
         }
@@ -166,38 +172,41 @@ impl Group {
         let leader = Arc::clone(&self.members.values().next().unwrap().id);
         let shown_members = if leader == *id { self.members.len() } else { 0 };
         let members = self.members.iter().take(shown_members);
-        let members = members.map(|(instance, member)| JoinGroupResponseMember {
-            member_id: Arc::clone(&member.id),
-            group_instance_id: Some(Arc::clone(instance)),
-            metadata: member.metadata.clone(),
+        let members = members.map(|(instance, member)| {
+            JoinGroupResponseMember::default()
+                .with_member_id(text(&member.id))
+                .with_group_instance_id(Some(text(instance)))
+                .with_metadata(member.metadata.clone())
         });
 
-        Ok(Some(JoinGroupResponse {
-            generation_id: self.generation,
-            protocol_type: Some(Arc::clone(&request.protocol_type)),
-            protocol_name: ProtocolName(Some(Arc::clone(&request.protocols[0].name))),
-            member_id: Arc::clone(id),
-            members: members.collect(),
-            leader,
-            ..JoinGroupResponse::default()
-        }))
+        let response = JoinGroupResponse::default()
+            .with_generation_id(self.generation)
+            .with_protocol_type(Some(request.protocol_type.clone()))
+            .with_protocol_name(Some(request.protocols[0].name.clone()))
+            .with_member_id(text(id))
+            .with_members(members.collect())
+            .with_leader(text(&leader));
+        Ok(Some(response))
     }
 
     /// Handles SyncGroup. Returns the member's assignment, or `None` while the leader has not sent
     /// it.
     fn sync(&mut self, request: &SyncGroupRequest) -> Result<Option<Bytes>, ErrorCode> {
-        self.contact(request.group_instance_id.as_ref(), &request.member_id)?;
+        self.contact(request.group_instance_id.as_deref(), &request.member_id)?;
         self.is_stable_in(request.generation_id)?;
 
         if !request.assignments.is_empty() {
             let sent = request.assignments.iter().cloned();
-            self.assignments = Some(sent.map(|sent| (sent.member_id, sent.assignment)).collect());
+            self.assignments = Some(
+                sent.map(|sent| (sent.member_id.as_str().into(), sent.assignment))
+                    .collect(),
+            );
         }
 
         let Some(assignments) = &self.assignments else {
             return Ok(None);
         };
-        let assignment = assignments.get(&request.member_id).cloned();
+        let assignment = assignments.get(request.member_id.as_str()).cloned();
         Ok(Some(assignment.unwrap_or_default()))
     }
 
@@ -219,7 +228,7 @@ impl Kafka {
     /// members.
     async fn await_group<T>(
         &self,
-        id: &Arc<str>,
+        id: &str,
         mut look: impl FnMut(&mut Group) -> Result<Option<T>, ErrorCode>,
     ) -> Result<T, ErrorCode> {
         loop {
@@ -243,23 +252,18 @@ impl Kafka {
         };
         joining
             .await
-            .unwrap_or_else(|error_code| JoinGroupResponse {
-                error_code,
-                ..JoinGroupResponse::default()
-            })
+            .unwrap_or_else(|code| JoinGroupResponse::default().with_error_code(code.0))
     }
 
     pub(super) async fn sync_group(&self, _: i32, request: SyncGroupRequest) -> SyncGroupResponse {
         let synced = self
             .await_group(&request.group_id, |group| group.sync(&request))
             .await;
-        SyncGroupResponse {
-            error_code: synced.clone().err().unwrap_or_default(),
-            assignment: synced.unwrap_or_default(),
-            protocol_type: request.protocol_type,
-            protocol_name: request.protocol_name,
-            throttle_time_ms: 0,
-        }
+        SyncGroupResponse::default()
+            .with_error_code(synced.clone().err().unwrap_or_default().0)
+            .with_assignment(synced.unwrap_or_default())
+            .with_protocol_type(request.protocol_type)
+            .with_protocol_name(request.protocol_name)
     }
 }
 
@@ -272,38 +276,33 @@ impl State {
         &self,
         request: FindCoordinatorRequest,
     ) -> FindCoordinatorResponse {
-        let coordinators = request.coordinator_keys.into_iter().map(|key| Coordinator {
-            error_code: match self.groups.get(&key) {
+        let coordinators = request.coordinator_keys.into_iter().map(|key| {
+            let code = match self.groups.get(key.as_str()) {
                 Some(group) if group.has_lost_coordinator => ErrorCode::COORDINATOR_NOT_AVAILABLE,
                 _ => ErrorCode::NONE,
-            },
-            key,
-            node_id: BrokerId(self.coordinator),
-            host: self.name.into(),
-            port: self.port_of(self.coordinator).into(),
-            ..Coordinator::default()
+            };
+            Coordinator::default()
+                .with_error_code(code.0)
+                .with_key(key)
+                .with_node_id(self.coordinator.into())
+                .with_host(text(self.name))
+                .with_port(self.port_of(self.coordinator).into())
         });
-        FindCoordinatorResponse {
-            coordinators: coordinators.collect(),
-            ..FindCoordinatorResponse::default()
-        }
+        FindCoordinatorResponse::default().with_coordinators(coordinators.collect())
     }
 
     pub(super) fn heartbeat(&mut self, request: HeartbeatRequest) -> HeartbeatResponse {
         let group = self.group(&request.group_id);
-        let known = group.contact(request.group_instance_id.as_ref(), &request.member_id);
+        let known = group.contact(request.group_instance_id.as_deref(), &request.member_id);
         let stable = known.and_then(|()| group.is_stable_in(request.generation_id));
-        HeartbeatResponse {
-            error_code: stable.err().unwrap_or_default(),
-            throttle_time_ms: 0,
-        }
+        HeartbeatResponse::default().with_error_code(stable.err().unwrap_or_default().0)
     }
 
     pub(super) fn leave_group(&mut self, request: LeaveGroupRequest) -> LeaveGroupResponse {
         let group = self.group(&request.group_id);
         group
             .members
-            .retain(|_, member| member.id != request.members[0].member_id);
+            .retain(|_, member| *member.id != *request.members[0].member_id);
         group.rebalance();
         LeaveGroupResponse::default()
     }

@@ -25,18 +25,16 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages as admin;
+use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey};
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use tokio::io::{AsyncReadExt, DuplexStream};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::quotas::Quotas;
-use truemirror_wire::api::api_versions::{
-    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey,
-};
-use truemirror_wire::api::{
-    broker_lifecycle, fetch, groups as membership, list_offsets, produce, producers, txn_markers,
-};
+use truemirror_wire::api::api_versions::versions_of;
+use truemirror_wire::api::{fetch, list_offsets, produce};
 use truemirror_wire::bounded::Reader;
 use truemirror_wire::frame::{RequestHeader, encode_response};
 use truemirror_wire::schema::Request;
@@ -318,20 +316,12 @@ macro_rules! requests {
         impl State {
             fn api_versions(&self, _: ApiVersionsRequest) -> ApiVersionsResponse {
                 let offered = [
-                    $(ApiVersion::of::<$read>(),)*
-                    $(ApiVersion::of::<$local>(),)*
-                    $(ApiVersion::of::<$change>(),)*
-                    $(ApiVersion::of::<$wait>(),)*
+                    $(versions_of::<$read>(),)*
+                    $(versions_of::<$local>(),)*
+                    $(versions_of::<$change>(),)*
+                    $(versions_of::<$wait>(),)*
                 ];
-                ApiVersionsResponse {
-                    api_keys: offered.map(|api| self.supported(api)).into(),
-                    finalized_features: vec![FinalizedFeatureKey {
-                        name: "metadata.version".into(),
-                        max_version_level: METADATA_VERSION,
-                        min_version_level: METADATA_VERSION,
-                    }],
-                    ..ApiVersionsResponse::default()
-                }
+                ApiVersionsResponse::default().with_api_keys(offered.map(|api| self.supported(api)).into()).with_finalized_features(vec![FinalizedFeatureKey::default().with_name("metadata.version".into()).with_max_version_level(METADATA_VERSION).with_min_version_level(METADATA_VERSION)])
             }
         }
 
@@ -387,16 +377,16 @@ requests! {
         admin::OffsetFetchRequest => offset_fetch,
         admin::ListTransactionsRequest => list_transactions,
         admin::DescribeTransactionsRequest => describe_transactions,
-        producers::InitProducerIdRequest => init_producer_id,
-        membership::FindCoordinatorRequest => find_coordinator,
-        membership::HeartbeatRequest => heartbeat,
+        admin::InitProducerIdRequest => init_producer_id,
+        admin::FindCoordinatorRequest => find_coordinator,
+        admin::HeartbeatRequest => heartbeat,
         admin::ListPartitionReassignmentsRequest => list_reassignments,
     }
     reads_at {
         admin::ListGroupsRequest => list_groups,
         list_offsets::ListOffsetsRequest => list_offsets,
         admin::OffsetForLeaderEpochRequest => offset_for_leader_epoch,
-        producers::DescribeProducersRequest => describe_producers,
+        admin::DescribeProducersRequest => describe_producers,
     }
     changes {
         admin::CreateTopicsRequest => create_topics,
@@ -408,19 +398,19 @@ requests! {
         admin::AlterClientQuotasRequest => alter_quotas,
         admin::OffsetCommitRequest => offset_commit,
         admin::OffsetDeleteRequest => offset_delete,
-        membership::LeaveGroupRequest => leave_group,
-        broker_lifecycle::BrokerRegistrationRequest => register_broker,
-        broker_lifecycle::BrokerHeartbeatRequest => broker_heartbeat,
+        admin::LeaveGroupRequest => leave_group,
+        admin::BrokerRegistrationRequest => register_broker,
+        admin::BrokerHeartbeatRequest => broker_heartbeat,
         admin::UnregisterBrokerRequest => unregister_broker,
         admin::AlterPartitionReassignmentsRequest => reassign,
         admin::ElectLeadersRequest => elect_leaders,
     }
     waits {
         produce::ProduceRequest => produce,
-        txn_markers::WriteTxnMarkersRequest => write_markers,
+        admin::WriteTxnMarkersRequest => write_markers,
         admin::DeleteRecordsRequest => delete_records,
         fetch::FetchRequest => fetch,
-        membership::JoinGroupRequest => join_group,
-        membership::SyncGroupRequest => sync_group,
+        admin::JoinGroupRequest => join_group,
+        admin::SyncGroupRequest => sync_group,
     }
 }

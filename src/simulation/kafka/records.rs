@@ -9,12 +9,22 @@ use kafka_protocol::messages::delete_records_request::DeleteRecordsPartition;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
+use kafka_protocol::messages::describe_producers_response::{
+    PartitionResponse, ProducerState, TopicResponse,
+};
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
     self, OffsetForLeaderTopicResult,
+};
+use kafka_protocol::messages::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kafka_protocol::messages::{
     DeleteRecordsRequest, DeleteRecordsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
+};
+use kafka_protocol::messages::{
+    DescribeProducersRequest, DescribeProducersResponse, InitProducerIdRequest,
+    InitProducerIdResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_domain::types::{
@@ -22,11 +32,10 @@ use truemirror_domain::types::{
 };
 use truemirror_wire::api::fetch::*;
 use truemirror_wire::api::list_offsets::*;
+use truemirror_wire::api::markers::marker_results;
 use truemirror_wire::api::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
 };
-use truemirror_wire::api::producers::*;
-use truemirror_wire::api::txn_markers::*;
 use truemirror_wire::empties::is_empty;
 use truemirror_wire::error_code::ErrorCode;
 
@@ -74,20 +83,20 @@ impl Kafka {
         let mut written = Vec::new();
         for topic in request.markers.iter().flat_map(|marker| &marker.topics) {
             let indexes = topic.partition_indexes.iter();
-            written.extend(indexes.map(|index| TopicPartition::of(&topic.name, *index)));
+            written.extend(indexes.map(|index| TopicPartition::new(topic.name.as_str(), *index)));
         }
         let mut response = self.write(|state| state.write_markers(broker, request));
-        let results = response
+        let mut codes = Vec::from_iter(marker_results(&response).map(|(_, code)| code));
+        self.confirm(codes.iter_mut().collect(), &written, 5_000)
+            .await;
+
+        let topics = response
             .markers
             .iter_mut()
-            .flat_map(|marker| &mut marker.topics)
-            .flat_map(|topic| &mut topic.partitions);
-        self.confirm(
-            results.map(|result| &mut result.error_code).collect(),
-            &written,
-            5_000,
-        )
-        .await;
+            .flat_map(|marker| &mut marker.topics);
+        for (result, code) in topics.flat_map(|topic| &mut topic.partitions).zip(codes) {
+            result.error_code = code.0;
+        }
         response
     }
 
@@ -377,11 +386,11 @@ impl State {
                         assert!(
                             i64::try_from(log.batch_count()).unwrap() < MOST_FILLED,
                             "{} gets control records without end",
-                            topic.name
+                            topic.name.as_str()
                         );
                         log.end_transaction(
-                            marker.producer_id,
-                            marker.producer_epoch,
+                            ProducerId(marker.producer_id.0),
+                            ProducerEpoch(marker.producer_epoch),
                             marker.transaction_result,
                             now,
                         )
@@ -389,25 +398,24 @@ impl State {
                     if ended.is_ok() {
                         self.appended(&topic.name, *index, Some(Fill::ControlRecord));
                     }
-                    WritableTxnMarkerPartitionResult {
-                        partition_index: *index,
-                        error_code: ended.err().unwrap_or_default(),
-                    }
+                    WritableTxnMarkerPartitionResult::default()
+                        .with_partition_index(*index)
+                        .with_error_code(ended.err().unwrap_or_default().0)
                 });
-                WritableTxnMarkerTopicResult {
-                    partitions: partitions.collect(),
-                    name: topic.name,
-                }
+                WritableTxnMarkerTopicResult::default()
+                    .with_partitions(partitions.collect())
+                    .with_name(topic.name)
             });
 
             // Each producer has one result: that of its last marker.
             markers.retain(|earlier| earlier.producer_id != marker.producer_id);
-            markers.push(WritableTxnMarkerResult {
-                producer_id: marker.producer_id,
-                topics: topics.collect(),
-            });
+            markers.push(
+                WritableTxnMarkerResult::default()
+                    .with_producer_id(marker.producer_id)
+                    .with_topics(topics.collect()),
+            );
         }
-        WriteTxnMarkersResponse { markers }
+        WriteTxnMarkersResponse::default().with_markers(markers)
     }
 
     fn delete_records(
@@ -557,42 +565,32 @@ impl State {
             let partitions = topic.partition_indexes.iter().map(|index| {
                 let log = self.led_log(broker, &topic.name, *index, LeaderEpoch::NONE);
                 let known = log.iter().flat_map(|log| log.producers());
-                let known = known.map(|(id, known)| ProducerState {
-                    producer_id: *id,
-                    producer_epoch: known.epoch.0.into(),
-                    last_sequence: known.last_sequence().unwrap_or(-1),
-                    last_timestamp: known.last_timestamp,
-                    coordinator_epoch: 0,
-                    current_txn_start_offset: known.open_from.unwrap_or(-1),
+                let known = known.map(|(id, known)| {
+                    ProducerState::default()
+                        .with_producer_id(id.0.into())
+                        .with_producer_epoch(known.epoch.0.into())
+                        .with_last_sequence(known.last_sequence().unwrap_or(-1))
+                        .with_last_timestamp(known.last_timestamp)
+                        .with_current_txn_start_offset(known.open_from.unwrap_or(-1))
                 });
 
-                PartitionResponse {
-                    partition_index: *index,
-                    active_producers: known.collect(),
-                    error_code: log.err().unwrap_or_default(),
-                    error_message: None,
-                }
+                PartitionResponse::default()
+                    .with_partition_index(*index)
+                    .with_active_producers(known.collect())
+                    .with_error_code(log.err().unwrap_or_default().0)
             });
-            TopicResponse {
-                partitions: partitions.collect(),
-                name: topic.name,
-            }
+            TopicResponse::default()
+                .with_partitions(partitions.collect())
+                .with_name(topic.name)
         });
 
-        DescribeProducersResponse {
-            topics: topics.collect(),
-            ..DescribeProducersResponse::default()
-        }
+        DescribeProducersResponse::default().with_topics(topics.collect())
     }
 
     pub(super) fn init_producer_id(&mut self, _: InitProducerIdRequest) -> InitProducerIdResponse {
-        let producer_id = ProducerId(self.next_producer_id);
+        let producer_id = self.next_producer_id;
         self.next_producer_id += self.producer_id_step;
 
-        InitProducerIdResponse {
-            producer_id,
-            producer_epoch: ProducerEpoch(0),
-            ..InitProducerIdResponse::default()
-        }
+        InitProducerIdResponse::default().with_producer_id(producer_id.into())
     }
 }

@@ -1,7 +1,6 @@
 //! The Kafka requests that carry no records, such as those for metadata, topics, configs, ACLs and
 //! consumer offsets. Their message types come from the kafka-protocol crate; this file adapts them
-//! to our codec and lists the versions in use. Decode only responses from configured brokers with
-//! them, because that crate's decoder allocates as much memory as a count in the message declares.
+//! to our codec and lists the versions in use.
 //!
 //! `default()` of these messages leaves a nullable field empty, not null. An empty name filter
 //! matches nothing.
@@ -51,6 +50,8 @@ macro_rules! calls {
 }
 
 calls! {
+    "ApiVersions" key 18, versions 0..=4, flexible from 3:
+    ApiVersionsRequest => ApiVersionsResponse;
     "Metadata" key 3, versions 9..=12, flexible from 9:
     MetadataRequest => MetadataResponse;
     "DescribeAcls" key 29, versions 2..=3, flexible from 2:
@@ -123,7 +124,36 @@ calls! {
     ElectLeadersRequest => ElectLeadersResponse;
     "UnregisterBroker" key 64, versions 0..=0, flexible from 0:
     UnregisterBrokerRequest => UnregisterBrokerResponse;
+    "FindCoordinator" key 10, versions 2..=6, flexible from 3:
+    FindCoordinatorRequest => FindCoordinatorResponse;
+    // The versions for group membership start at those of Kafka 2.3, the first with static members.
+    "JoinGroup" key 11, versions 5..=9, flexible from 6:
+    JoinGroupRequest => JoinGroupResponse;
+    "Heartbeat" key 12, versions 3..=4, flexible from 4:
+    HeartbeatRequest => HeartbeatResponse;
+    "LeaveGroup" key 13, versions 3..=5, flexible from 4:
+    LeaveGroupRequest => LeaveGroupResponse;
+    "SyncGroup" key 14, versions 3..=5, flexible from 4:
+    SyncGroupRequest => SyncGroupResponse;
+    "DescribeProducers" key 61, versions 0..=0, flexible from 0:
+    DescribeProducersRequest => DescribeProducersResponse;
+    "InitProducerId" key 22, versions 2..=4, flexible from 2:
+    InitProducerIdRequest => InitProducerIdResponse;
+    "DescribeShareGroupOffsets" key 90, versions 0..=1, flexible from 0:
+    DescribeShareGroupOffsetsRequest => DescribeShareGroupOffsetsResponse;
+    "BrokerRegistration" key 62, versions 4..=4, flexible from 0:
+    BrokerRegistrationRequest => BrokerRegistrationResponse;
+    "BrokerHeartbeat" key 63, versions 1..=2, flexible from 0:
+    BrokerHeartbeatRequest => BrokerHeartbeatResponse;
 }
+
+// Its response has no throttle time.
+wire_api! {
+    "WriteTxnMarkers" key 27, versions 1..=1, flexible from 1:
+    WriteTxnMarkersRequest => WriteTxnMarkersResponse
+}
+calls!(@ WriteTxnMarkersRequest);
+calls!(@ WriteTxnMarkersResponse);
 
 /// Converts a string for use in one of these requests.
 pub fn text<T: From<StrBytes>>(text: &str) -> T {

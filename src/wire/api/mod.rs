@@ -3,15 +3,12 @@
 
 pub mod admin;
 pub mod api_versions;
-pub mod broker_lifecycle;
+pub mod coordinators;
 pub mod fetch;
-pub mod groups;
 pub mod list_offsets;
+pub mod markers;
 pub mod produce;
-pub mod producers;
 pub mod sasl;
-pub mod share_offsets;
-pub mod txn_markers;
 
 #[cfg(test)]
 mod oracle;

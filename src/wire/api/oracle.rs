@@ -9,16 +9,10 @@ use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use regex::Regex;
 
-use super::api_versions::*;
-use super::broker_lifecycle::*;
 use super::fetch::*;
-use super::groups::*;
 use super::list_offsets::*;
 use super::produce::*;
-use super::producers::*;
 use super::sasl::{SaslHandshakeRequest, SaslHandshakeResponse};
-use super::share_offsets::*;
-use super::txn_markers::*;
 use crate::bounded::{Reader, Writer};
 use crate::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use crate::mirror_rpc::*;
@@ -28,15 +22,9 @@ use crate::schema::{Message, Seed};
 macro_rules! for_every_message {
     ($check:ident $($theirs:ident)?) => {
         for_every_message!(@ $check ($($theirs)?):
-            ApiVersionsRequest ApiVersionsResponse FetchRequest FetchResponse
-            ListOffsetsRequest ListOffsetsResponse ProduceRequest ProduceResponse DescribeProducersRequest
-            DescribeProducersResponse InitProducerIdRequest InitProducerIdResponse WriteTxnMarkersRequest
-            WriteTxnMarkersResponse FindCoordinatorRequest FindCoordinatorResponse JoinGroupRequest JoinGroupResponse
-            HeartbeatRequest HeartbeatResponse LeaveGroupRequest LeaveGroupResponse SyncGroupRequest SyncGroupResponse
-            SaslHandshakeRequest SaslHandshakeResponse ConsumerProtocolSubscription ConsumerProtocolAssignment
-            BrokerRegistrationRequest BrokerRegistrationResponse BrokerHeartbeatRequest BrokerHeartbeatResponse
-            DescribeShareGroupOffsetsRequest
-            DescribeShareGroupOffsetsResponse)
+            FetchRequest FetchResponse
+            ListOffsetsRequest ListOffsetsResponse ProduceRequest ProduceResponse
+            SaslHandshakeRequest SaslHandshakeResponse ConsumerProtocolSubscription ConsumerProtocolAssignment)
     };
     (@ $check:ident $theirs:tt: $($message:ident)+) => {
         $( for_every_message!(@@ $check $theirs $message); )+
@@ -111,14 +99,7 @@ where
     O: Message + std::fmt::Debug + PartialEq,
     T: Encodable + Decodable + std::fmt::Debug,
 {
-    // kafka-protocol has neither the newest BrokerHeartbeat version nor the lag of share groups.
-    // `broker_lifecycle` and `share_offsets` test those bytes.
-    let is_known = |version: &i16| match name {
-        "BrokerHeartbeatRequest" | "BrokerHeartbeatResponse" => *version < 2,
-        "DescribeShareGroupOffsetsRequest" | "DescribeShareGroupOffsetsResponse" => *version < 1,
-        _ => true,
-    };
-    for version in O::VERSIONS.filter(is_known) {
+    for version in O::VERSIONS {
         for seed in 0..100 {
             let ours = O::sample(O::layout(version), &mut Seed(seed));
             let bytes = bytes_of(&ours, version);
@@ -145,10 +126,6 @@ where
             let theirs = format!("{theirs:?}");
             let mut only_theirs = facts(&theirs);
             for fact in facts(&ours) {
-                // kafka-protocol does not have these fields yet.
-                if fact == "cordoned_log_dirs: None" || fact == "lag: -1" {
-                    continue;
-                }
                 let at = only_theirs.iter().position(|theirs| *theirs == fact);
                 let at = at.unwrap_or_else(|| panic!("{name} v{version} seed {seed}: {fact}"));
                 only_theirs.remove(at);

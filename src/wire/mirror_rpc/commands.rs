@@ -111,3 +111,20 @@ wire_struct! {
         error_message: Option<Arc<str>> [0..],
     }
 }
+
+wire_api! {
+    "CheckOperator" key 10012, versions 0..=0, flexible from 0:
+    CheckOperatorRequest => CheckOperatorResponse
+}
+
+wire_struct! {
+    /// Changes nothing, but is denied like a request that does.
+    pub struct CheckOperatorRequest {}
+}
+
+wire_struct! {
+    pub struct CheckOperatorResponse {
+        error_code: ErrorCode [0..],
+        error_message: Option<Arc<str>> [0..],
+    }
+}

@@ -36,6 +36,7 @@ pub use self::states::*;
 pub use self::views::*;
 use super::error_code::ErrorCode;
 use super::schema::Message;
+use super::schema::{Request, Translation};
 
 /// The common part of all responses to mirror calls.
 pub trait MirrorResponse: Message + Default {
@@ -60,9 +61,12 @@ pub trait TopicsResponse: MirrorResponse {
     ) -> Self;
 }
 
-macro_rules! mirror_responses {
-    ($($response:ident)+) => {$(
-        impl MirrorResponse for $response {
+macro_rules! mirror_calls {
+    ($($request:ident)+) => {$(
+        // These requests go to a process of truemirror, never to a broker.
+        impl Translation<<$request as Request>::Response> for $request {}
+
+        impl MirrorResponse for <$request as Request>::Response {
             fn error_code(&self) -> ErrorCode {
                 self.error_code
             }
@@ -71,6 +75,7 @@ macro_rules! mirror_responses {
                 self.error_message.as_ref()
             }
 
+            #[allow(clippy::needless_update, reason = "some responses have no other field")]
             fn refused(error_code: ErrorCode, error_message: Option<Arc<str>>) -> Self {
                 Self {
                     error_code,
@@ -82,26 +87,28 @@ macro_rules! mirror_responses {
     )+};
 }
 
-mirror_responses! {
-    StartMirrorTopicsResponse
-    StopMirrorTopicsResponse
-    ListClusterMirrorsResponse
-    DescribeClusterMirrorsResponse
-    ReadMirrorStatesResponse
-    WriteMirrorStatesResponse
-    PauseMirrorTopicsResponse
-    ResumeMirrorTopicsResponse
-    DeleteClusterMirrorResponse
-    RecoverMirrorTopicsResponse
-    DescribeReadinessResponse
-    BeginSwitchResponse
-    CancelSwitchResponse
-    AbandonSourceResponse
-    DescribeStopsResponse
-    DescribeCopiesResponse
-    DescribeSignsResponse
-    DescribeFollowersResponse
-    ReportCommandResponse
-    PermitRepairsResponse
-    DescribeApplicationsResponse FinishMirrorResponse
+mirror_calls! {
+    AbandonSourceRequest
+    BeginSwitchRequest
+    CancelSwitchRequest
+    CheckOperatorRequest
+    DeleteClusterMirrorRequest
+    DescribeApplicationsRequest
+    DescribeClusterMirrorsRequest
+    DescribeCopiesRequest
+    DescribeFollowersRequest
+    DescribeReadinessRequest
+    DescribeSignsRequest
+    DescribeStopsRequest
+    FinishMirrorRequest
+    ListClusterMirrorsRequest
+    PauseMirrorTopicsRequest
+    PermitRepairsRequest
+    ReadMirrorStatesRequest
+    RecoverMirrorTopicsRequest
+    ReportCommandRequest
+    ResumeMirrorTopicsRequest
+    StartMirrorTopicsRequest
+    StopMirrorTopicsRequest
+    WriteMirrorStatesRequest
 }

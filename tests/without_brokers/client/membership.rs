@@ -9,21 +9,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
+use kafka_protocol::messages::{
+    FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse,
+    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, SyncGroupRequest,
+    SyncGroupResponse,
+};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use truemirror_domain::assign::Work;
 use truemirror_domain::side::Side;
-use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions};
 use truemirror_kafka::membership::{GroupError, GroupHandle, GroupMember, GroupOptions, Identity};
-use truemirror_wire::api::groups::{
-    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest,
-    HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
-    LeaveGroupRequest, LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
-};
+use truemirror_wire::api::admin::text;
 use truemirror_wire::consumer_protocol::{
     ConsumerProtocolSubscription, MemberData, decode, encode,
 };
@@ -112,17 +115,14 @@ impl Fake {
             return Some(fate.map_or_else(
                 |reply| reply,
                 |error_code| {
-                    let found = Coordinator {
-                        node_id: BrokerId(1),
-                        host: at.ip().to_string().into(),
-                        port: at.port().into(),
-                        error_code,
-                        ..Default::default()
-                    };
-                    asked.answer::<FindCoordinatorRequest>(&FindCoordinatorResponse {
-                        coordinators: vec![found],
-                        ..Default::default()
-                    })
+                    let found = Coordinator::default()
+                        .with_node_id(1.into())
+                        .with_host(at.ip().to_string().into())
+                        .with_port(at.port().into())
+                        .with_error_code(error_code.0);
+                    let response =
+                        FindCoordinatorResponse::default().with_coordinators(vec![found]);
+                    asked.answer::<FindCoordinatorRequest>(&response)
                 },
             ));
         }
@@ -156,25 +156,24 @@ impl Fake {
                     if error_code.is_none() {
                         self.generation += 1;
                     }
-                    let own = JoinGroupResponseMember {
-                        member_id: "m-1".into(),
-                        group_instance_id: request.group_instance_id,
-                        metadata: request.protocols[0].metadata.clone(),
-                    };
+                    let own = JoinGroupResponseMember::default()
+                        .with_member_id(text("m-1"))
+                        .with_group_instance_id(request.group_instance_id)
+                        .with_metadata(request.protocols[0].metadata.clone());
                     let others = self.others.iter().filter(|(id, _)| *id != "me");
-                    let others = others.map(|(id, version)| JoinGroupResponseMember {
-                        member_id: (*id).into(),
-                        group_instance_id: Some((*id).into()),
-                        metadata: metadata_of(id, version),
+                    let others = others.map(|(id, version)| {
+                        JoinGroupResponseMember::default()
+                            .with_member_id(text(id))
+                            .with_group_instance_id(Some(text(id)))
+                            .with_metadata(metadata_of(id, version))
                     });
-                    asked.answer::<JoinGroupRequest>(&JoinGroupResponse {
-                        error_code,
-                        generation_id: self.generation,
-                        leader: "m-1".into(),
-                        member_id: "m-1".into(),
-                        members: [own].into_iter().chain(others).collect(),
-                        ..Default::default()
-                    })
+                    let response = JoinGroupResponse::default()
+                        .with_error_code(error_code.0)
+                        .with_generation_id(self.generation)
+                        .with_leader(text("m-1"))
+                        .with_member_id(text("m-1"))
+                        .with_members([own].into_iter().chain(others).collect());
+                    asked.answer::<JoinGroupRequest>(&response)
                 },
             ));
         }
@@ -183,11 +182,10 @@ impl Fake {
             return Some(fate.map_or_else(
                 |reply| reply,
                 |error_code| {
-                    asked.answer::<SyncGroupRequest>(&SyncGroupResponse {
-                        error_code,
-                        assignment: request.assignments[0].assignment.clone(),
-                        ..Default::default()
-                    })
+                    let response = SyncGroupResponse::default()
+                        .with_error_code(error_code.0)
+                        .with_assignment(request.assignments[0].assignment.clone());
+                    asked.answer::<SyncGroupRequest>(&response)
                 },
             ));
         }
@@ -196,10 +194,10 @@ impl Fake {
             return Some(fate.map_or_else(
                 |reply| reply,
                 |error_code| {
-                    asked.answer::<HeartbeatRequest>(&HeartbeatResponse {
-                        error_code: busy.unwrap_or(error_code),
-                        ..Default::default()
-                    })
+                    let code = busy.unwrap_or(error_code);
+                    asked.answer::<HeartbeatRequest>(
+                        &HeartbeatResponse::default().with_error_code(code.0),
+                    )
                 },
             ));
         }
@@ -209,10 +207,8 @@ impl Fake {
         Some(fate.map_or_else(
             |reply| reply,
             |error_code| {
-                asked.answer::<LeaveGroupRequest>(&LeaveGroupResponse {
-                    error_code,
-                    ..Default::default()
-                })
+                let response = LeaveGroupResponse::default().with_error_code(error_code.0);
+                asked.answer::<LeaveGroupRequest>(&response)
             },
         ))
     }

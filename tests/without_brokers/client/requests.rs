@@ -11,9 +11,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::describe_producers_response::{PartitionResponse, TopicResponse};
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
+use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
 use tokio::io::{AsyncRead, DuplexStream, ReadBuf};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -31,7 +35,7 @@ use truemirror_kafka::network::errors::{ConnectError, LostReason, RequestError};
 use truemirror_kafka::records::append::{Appended, LogAppender, Standing};
 use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
 use truemirror_kafka::records::fetcher::{FetchError, Fetcher};
-use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::api::admin::text;
 use truemirror_wire::api::fetch::{
     FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
 };
@@ -40,9 +44,6 @@ use truemirror_wire::api::list_offsets::{
 };
 use truemirror_wire::api::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
-};
-use truemirror_wire::api::producers::{
-    DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
 };
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::Record;
@@ -243,14 +244,15 @@ async fn a_response_with_an_unknown_correlation_id_closes_the_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unsupported_api_versions_request_is_retried_on_the_same_connection() {
-    let range = |max_version| ApiVersionsResponse {
-        error_code: ErrorCode::UNSUPPORTED_VERSION,
-        api_keys: vec![ApiVersion {
-            api_key: 18,
-            min_version: 0,
-            max_version,
-        }],
-        ..Default::default()
+    let range = |max_version| {
+        ApiVersionsResponse::default()
+            .with_error_code(ErrorCode::UNSUPPORTED_VERSION.0)
+            .with_api_keys(vec![
+                ApiVersion::default()
+                    .with_api_key(18)
+                    .with_min_version(0)
+                    .with_max_version(max_version),
+            ])
     };
     for (with_range, asked_versions) in [(Some(3), vec![4, 3]), (None, vec![4, 0])] {
         let seen = Arc::new(Mutex::new(Vec::new()));
@@ -280,21 +282,16 @@ async fn an_unsupported_api_versions_request_is_retried_on_the_same_connection()
 async fn an_api_without_a_common_version_is_an_error_with_both_ranges() {
     let (connection, _broker) = connected(|asked| {
         let api_keys = vec![
-            ApiVersion {
-                api_key: 1,
-                min_version: 19,
-                max_version: 21,
-            },
-            ApiVersion {
-                api_key: 0,
-                min_version: 0,
-                max_version: 11,
-            },
+            ApiVersion::default()
+                .with_api_key(1)
+                .with_min_version(19)
+                .with_max_version(21),
+            ApiVersion::default()
+                .with_api_key(0)
+                .with_min_version(0)
+                .with_max_version(11),
         ];
-        let answer = ApiVersionsResponse {
-            api_keys,
-            ..Default::default()
-        };
+        let answer = ApiVersionsResponse::default().with_api_keys(api_keys);
         Some(asked.answer::<ApiVersionsRequest>(&answer))
     })
     .await;
@@ -925,16 +922,11 @@ fn refusing_once(asked: &Asked, refused: &mut bool) -> Option<Reply> {
         }));
     }
     if asked.is::<DescribeProducersRequest>() {
-        let topics = vec![TopicResponse {
-            name: "t".into(),
-            partitions: vec![PartitionResponse::default()],
-        }];
-        return Some(
-            asked.answer::<DescribeProducersRequest>(&DescribeProducersResponse {
-                topics,
-                ..Default::default()
-            }),
-        );
+        let topic = TopicResponse::default()
+            .with_name(text("t"))
+            .with_partitions(vec![PartitionResponse::default()]);
+        let response = DescribeProducersResponse::default().with_topics(vec![topic]);
+        return Some(asked.answer::<DescribeProducersRequest>(&response));
     }
     asked.is::<ProduceRequest>().then(|| {
         let error_code = if std::mem::replace(refused, true) {

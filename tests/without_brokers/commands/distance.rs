@@ -6,8 +6,8 @@ use std::process::Command;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use kafka_protocol::messages::ApiVersionsRequest;
 use serde_json::Value;
-use truemirror_wire::api::api_versions::ApiVersionsRequest;
 
 use crate::support::fake_broker::{FakeBroker, Reply, answer_metadata, metadata};
 use crate::support::process::free_port;

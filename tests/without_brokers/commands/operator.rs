@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use regex::RegexSet;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -23,7 +24,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_host::Listener;
 use truemirror_metrics::Metrics;
 use truemirror_server::{ListenerOptions, ListenerSecurity, Service, serve};
-use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use truemirror_wire::api::api_versions::versions_of;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{DescribeReadinessRequest, DescribeReadinessResponse, *};
 use truemirror_wire::switch_record::SwitchResult;
@@ -1153,26 +1154,26 @@ async fn an_unreachable_server_is_reported_with_troubleshooting_hints() {
 async fn a_command_rejects_a_process_before_the_previous_release_and_sends_it_no_request() {
     let requests = Arc::new(Mutex::new(Vec::new()));
     let received = Arc::clone(&requests);
-    let older = FakeBroker::start(Box::new(move |asked| {
-        if !asked.is::<ApiVersionsRequest>() {
-            received.lock().unwrap().push(asked.header.api_key);
-            return None;
-        }
+    let older =
+        FakeBroker::start(Box::new(move |asked| {
+            if !asked.is::<ApiVersionsRequest>() {
+                received.lock().unwrap().push(asked.header.api_key);
+                return None;
+            }
 
-        let api_keys = vec![
-            ApiVersion::of::<ApiVersionsRequest>(),
-            ApiVersion::of::<ListClusterMirrorsRequest>(),
-            ApiVersion::of::<DescribeClusterMirrorsRequest>(),
-            ApiVersion::of::<DescribeReadinessRequest>(),
-            ApiVersion::of::<StopMirrorTopicsRequest>(),
-            ApiVersion::of::<BeginSwitchRequest>(),
-        ];
-        Some(asked.answer::<ApiVersionsRequest>(&ApiVersionsResponse {
-            api_keys,
-            ..ApiVersionsResponse::default()
+            let api_keys = vec![
+                versions_of::<ApiVersionsRequest>(),
+                versions_of::<ListClusterMirrorsRequest>(),
+                versions_of::<DescribeClusterMirrorsRequest>(),
+                versions_of::<DescribeReadinessRequest>(),
+                versions_of::<StopMirrorTopicsRequest>(),
+                versions_of::<BeginSwitchRequest>(),
+            ];
+            Some(asked.answer::<ApiVersionsRequest>(
+                &ApiVersionsResponse::default().with_api_keys(api_keys),
+            ))
         }))
-    }))
-    .await;
+        .await;
 
     for arguments in [
         "status",

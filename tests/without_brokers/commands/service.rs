@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use truemirror_wire::api::api_versions::ApiVersionsRequest;
+use kafka_protocol::messages::ApiVersionsRequest;
 
 use crate::support::daemon::Daemon;
 use crate::support::fake_broker::{FakeBroker, Reply, answer_metadata, metadata};

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -25,7 +26,6 @@ use truemirror_domain::reasons::Reason;
 use truemirror_host::Listener;
 use truemirror_metrics::Metrics;
 use truemirror_server::{ListenerOptions, ListenerSecurity, Service, serve};
-use truemirror_wire::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use truemirror_wire::bounded::Reader;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::frame::{RequestFrame, decode_response, response_correlation_id};
@@ -436,7 +436,7 @@ async fn a_malformed_frame_closes_only_its_connection_and_logs_one_line() {
         }
         send(&mut bystander, &ApiVersionsRequest::default(), 0, 2).await;
         assert_eq!(frame(&mut bystander).await.0, 2, "{name}: others go on");
-        assert_eq!(listening.versions().await.error_code, ErrorCode::NONE);
+        assert_eq!(listening.versions().await.error_code, ErrorCode::NONE.0);
     }
 }
 
@@ -470,7 +470,7 @@ async fn a_flood_of_malformed_frames_grows_neither_memory_nor_the_log() {
             .collect();
         let lines = listening.log.lines();
         assert_eq!(lines.len(), kinds.len(), "{lines:#?}");
-        assert_eq!(listening.versions().await.error_code, ErrorCode::NONE);
+        assert_eq!(listening.versions().await.error_code, ErrorCode::NONE.0);
     })
     .await;
 }
@@ -533,12 +533,9 @@ async fn an_independent_codec_decodes_every_version_of_the_api_versions_response
             .with_request_api_version(version)
             .with_correlation_id(9)
             .with_client_id(Some(StrBytes::from_static_str("them")))
-            .encode(
-                &mut frame,
-                theirs::ApiVersionsRequest::header_version(version),
-            )
+            .encode(&mut frame, ApiVersionsRequest::header_version(version))
             .unwrap();
-        theirs::ApiVersionsRequest::default()
+        ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("them"))
             .with_client_software_version(StrBytes::from_static_str("1"))
             .encode(&mut frame, version)
@@ -552,7 +549,7 @@ async fn an_independent_codec_decodes_every_version_of_the_api_versions_response
         let (correlation_id, body) = self::frame(&mut stream).await;
         assert_eq!(correlation_id, 9);
         let mut body = body.rest();
-        let answer = theirs::ApiVersionsResponse::decode(&mut body, version).unwrap();
+        let answer = ApiVersionsResponse::decode(&mut body, version).unwrap();
         assert!(body.is_empty());
         let keys: Vec<i16> = answer.api_keys.iter().map(|api| api.api_key).collect();
         assert_eq!(

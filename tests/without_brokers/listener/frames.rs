@@ -8,9 +8,10 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::types::{BrokerId, ProducerId, TopicId};
-use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use truemirror_wire::bounded::Reader;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::frame::{
@@ -1082,10 +1083,9 @@ fn api_versions_matches_its_golden_bytes() {
         04 "1.0"                     # client software version
         00                           # no tagged fields
         "##,
-        ApiVersionsRequest {
-            client_software_name: "lib".into(),
-            client_software_version: "1.0".into(),
-        },
+        ApiVersionsRequest::default()
+            .with_client_software_name("lib".into())
+            .with_client_software_version("1.0".into()),
     );
     response::<ApiVersionsRequest>(
         0,
@@ -1096,14 +1096,12 @@ fn api_versions_matches_its_golden_bytes() {
         00 00 00 01                  # api keys: 1
           00 64 00 00 00 00          # api key 100, versions 0 to 0
         "##,
-        ApiVersionsResponse {
-            api_keys: vec![ApiVersion {
-                api_key: 100,
-                min_version: 0,
-                max_version: 0,
-            }],
-            ..ApiVersionsResponse::default()
-        },
+        ApiVersionsResponse::default().with_api_keys(vec![
+            ApiVersion::default()
+                .with_api_key(100)
+                .with_min_version(0)
+                .with_max_version(0),
+        ]),
     );
     response::<ApiVersionsRequest>(
         3,
@@ -1117,13 +1115,11 @@ fn api_versions_matches_its_golden_bytes() {
         00 00 00 00                  # throttle time
         00                           # no tagged fields
         "##,
-        ApiVersionsResponse {
-            api_keys: vec![ApiVersion {
-                api_key: 100,
-                min_version: 0,
-                max_version: 0,
-            }],
-            ..ApiVersionsResponse::default()
-        },
+        ApiVersionsResponse::default().with_api_keys(vec![
+            ApiVersion::default()
+                .with_api_key(100)
+                .with_min_version(0)
+                .with_max_version(0),
+        ]),
     );
 }

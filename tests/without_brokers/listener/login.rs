@@ -8,6 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Buf;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -29,7 +31,6 @@ use truemirror_kafka::network::peer::connect;
 use truemirror_metrics::Metrics;
 use truemirror_security::{TlsServer, Users};
 use truemirror_server::{ListenerOptions, ListenerSecurity, Service, serve};
-use truemirror_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use truemirror_wire::api::sasl::{
     AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
@@ -695,15 +696,17 @@ async fn fake_broker(message: Vec<u8>, session: Duration) -> (SocketAddr, JoinSe
                 let id = header.correlation_id;
                 let answer = match header.api_key {
                     18 => {
-                        let range = |api_key, max_version| ApiVersion {
-                            api_key,
-                            min_version: 0,
-                            max_version,
+                        let range = |api_key, max_version| {
+                            ApiVersion::default()
+                                .with_api_key(api_key)
+                                .with_min_version(0)
+                                .with_max_version(max_version)
                         };
-                        let answer = ApiVersionsResponse {
-                            api_keys: vec![range(18, 4), range(17, 1), range(36, 2)],
-                            ..Default::default()
-                        };
+                        let answer = ApiVersionsResponse::default().with_api_keys(vec![
+                            range(18, 4),
+                            range(17, 1),
+                            range(36, 2),
+                        ]);
                         encode_response::<ApiVersionsRequest>(&answer, version, id)
                     }
                     17 => {
