@@ -143,7 +143,7 @@ fn init(args: &InitArgs) -> Result<u8, Reported> {
     let sites = Sites::load(config, path).map_err(bad_config)?;
     let findings = runtime.block_on(check::check(&sites, &GrantFlags::default()));
     print(&findings.short());
-    Ok(exit::from_success(!findings.report.failed()))
+    Ok(exit::from_success(!findings.failed()))
 }
 
 fn check(args: &CheckArgs, site: Option<&str>) -> Result<u8, Reported> {
@@ -159,7 +159,7 @@ fn check(args: &CheckArgs, site: Option<&str>) -> Result<u8, Reported> {
 
     let findings = runtime.block_on(check::check(&sites, &args.grants));
     print(&findings_text(&findings, args));
-    Ok(exit::from_success(!findings.report.failed()))
+    Ok(exit::from_success(!findings.failed()))
 }
 
 /// `check --offline`. If a site is given, the other site's files are not read.
@@ -182,7 +182,7 @@ fn check_offline(config: Config, args: &CheckArgs) -> Result<u8, Reported> {
     let findings = check::check_offline(&sites, file);
 
     let text = findings_text(&findings, args);
-    if findings.report.failed() {
+    if findings.failed() {
         write_error(io::stdout(), &text);
         return Ok(exit::BAD_CONFIG);
     }

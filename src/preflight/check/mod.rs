@@ -61,7 +61,7 @@ pub use self::offline::check_offline;
 use self::report::CheckReport;
 pub use self::report::CheckResult;
 pub use self::service_access::unreadable_for_service;
-pub use self::table::{Findings, Table, TableRow};
+pub use self::table::Findings;
 use super::plan::existing::Existing;
 use super::plan::{self, Action};
 use super::survey::topics::plan_topics;
@@ -190,8 +190,8 @@ async fn check_clusters<'c>(
         if config.other_site.is_some() {
             let names = config.cluster_names(mirror);
             for row in &mut report.rows {
-                row.place
-                    .get_or_insert_with(|| format!("{} to {}", names.source, names.destination));
+                let direction = || format!("{} to {}", names.source, names.destination);
+                row.folding.place.get_or_insert_with(direction);
             }
         }
         rows.insert(place, report.rows);
@@ -502,9 +502,9 @@ topics.include = ["t"]
             other: None,
             file: None,
         };
-        let rows = check(&sites, &GrantFlags::default()).await.report.rows;
+        let rows = check(&sites, &GrantFlags::default()).await.rows;
 
-        let label_of = |check: &str| &rows.iter().find(|row| row.check == check).unwrap().side;
+        let label_of = |check: &str| &rows.iter().find(|row| row.check == check).unwrap().label;
         assert_eq!(label_of("destination bootstrap server"), "backup");
         assert_eq!(label_of("source bootstrap server"), "destination");
     }

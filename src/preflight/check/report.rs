@@ -5,7 +5,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::Serialize;
-use truemirror_kafka::cluster::tools::Grantee;
 use truemirror_terminal::output::abridged;
 
 use super::cause::{RowCause, RowFinding};
@@ -33,32 +32,35 @@ impl fmt::Display for CheckResult {
     }
 }
 
-/// The result of one check, with the values that the default output uses to merge similar rows.
-#[derive(Clone, Debug)]
+/// The result of one check, as `--json` shows it.
+#[derive(Clone, Debug, Serialize)]
 pub(super) struct Row {
     /// Name of the check.
     pub(super) check: String,
     /// The name of the destination or of a mirror, or a word such as `all`.
+    #[serde(rename = "side")]
     pub(super) label: String,
+    pub(super) result: CheckResult,
+    pub(super) found: String,
+    /// The remedy; empty if there is nothing to do.
+    pub(super) what_to_do: String,
+    #[serde(skip)]
+    pub(super) folding: Folding,
+}
+
+/// The values that the default output uses to merge similar rows.
+#[derive(Clone, Debug)]
+pub(super) struct Folding {
     /// Replaces `check` in the default output. Scripts select rows by `check` and `label`, so these
     /// keep the words "source" and "destination", and the names of mirrors.
     pub(super) title: Option<&'static str>,
     /// Replaces `label` in the default output.
     pub(super) place: Option<String>,
-    pub(super) result: CheckResult,
-    pub(super) found: String,
     /// `None` if the row is never merged with other rows.
     pub(super) cause: Option<RowCause>,
     /// The topic or server that `found` is about.
     pub(super) subject: Option<Arc<str>>,
-    /// The remedy; empty if there is nothing to do.
-    pub(super) what_to_do: String,
-    /// `found` names the remedy, and `what_to_do` only points to it.
-    pub(super) is_remedy_in_found: bool,
-    /// The principal and cluster, if the remedy grants a permission.
-    pub(super) grantee: Option<Grantee>,
-    /// The last part of `what_to_do`, which offers an alternative to the grant.
-    pub(super) alternative: Option<&'static str>,
+    pub(super) remedy: Remedy,
 }
 
 /// The rows that the checks have added, in their order.
@@ -125,11 +127,11 @@ impl CheckReport {
 
     /// Adds the rows of `other`, which the default output shows under this title and place.
     pub(super) fn add_titled(&mut self, other: Self, title: &'static str, place: &str) {
-        self.rows.extend(other.rows.into_iter().map(|row| Row {
-            title: Some(title),
-            place: Some(place.to_owned()),
-            ..row
-        }));
+        for mut row in other.rows {
+            row.folding.title = Some(title);
+            row.folding.place = Some(place.to_owned());
+            self.rows.push(row);
+        }
     }
 
     fn push(
@@ -143,16 +145,16 @@ impl CheckReport {
         self.rows.push(Row {
             check: check.to_owned(),
             label: label.to_owned(),
-            title: None,
-            place: None,
             result,
             found: found.text,
-            cause: found.cause,
-            subject: found.subject,
-            what_to_do: remedy.text,
-            is_remedy_in_found: remedy.is_in_finding,
-            grantee: remedy.grantee,
-            alternative: remedy.alternative,
+            what_to_do: remedy.text.clone(),
+            folding: Folding {
+                title: None,
+                place: None,
+                cause: found.cause,
+                subject: found.subject,
+                remedy,
+            },
         });
     }
 }

@@ -20,8 +20,9 @@ impl Findings {
 
         let mut entries = Vec::new();
         for script in &self.scripts {
-            let is_granted =
-                |row: &mut &Row| row.grantee.is_some() && row.grantee == script.grantee;
+            let is_granted = |row: &mut &Row| {
+                row.folding.remedy.grantee.is_some() && row.folding.remedy.grantee == script.grantee
+            };
             let lacking_permissions: Vec<_> = problems.extract_if(.., is_granted).collect();
             entries.push(Entry::from_missing_permissions(
                 script,
@@ -74,20 +75,20 @@ impl<'r> Entry<'r> {
 
         let subjects: Vec<&str> = others
             .iter()
-            .map(|row| row.subject.as_deref().unwrap_or(&row.found))
+            .map(|row| row.folding.subject.as_deref().unwrap_or(&row.found))
             .collect();
         if !subjects.is_empty() {
             let count = subjects.len();
             lines.push(format!("also affects {count} more: {}", some(&subjects)));
         }
-        if !first.is_remedy_in_found {
+        if !first.folding.remedy.is_in_finding {
             lines.push(first.what_to_do.clone());
         }
 
         Self {
             result: first.result,
-            title: first.title.unwrap_or(&first.check),
-            places: vec![first.place.as_deref().unwrap_or(&first.label)],
+            title: first.folding.title.unwrap_or(&first.check),
+            places: vec![first.folding.place.as_deref().unwrap_or(&first.label)],
             lines,
         }
     }
@@ -103,7 +104,10 @@ impl<'r> Entry<'r> {
 
         let mut lines = vec![format!("{user} is missing {}", script.missing.summary())];
         let failures = rows.iter().filter(|row| row.result == CheckResult::Fail);
-        if let Some(topic) = failures.filter_map(|row| row.subject.as_deref()).min() {
+        if let Some(topic) = failures
+            .filter_map(|row| row.folding.subject.as_deref())
+            .min()
+        {
             lines.push(format!("this blocks topics such as {topic}"));
         }
         lines.push(remedy.to_owned());
@@ -111,7 +115,7 @@ impl<'r> Entry<'r> {
         // Alternatives to granting, such as turning a feature off, are offered only if no required
         // permission is missing.
         if !has_failed {
-            let alternatives = rows.iter().filter_map(|row| row.alternative);
+            let alternatives = rows.iter().filter_map(|row| row.folding.remedy.alternative);
             let alternatives = BTreeSet::from_iter(alternatives).into_iter();
             lines.extend(alternatives.map(|alternative| format!("or {alternative}")));
         }
@@ -178,8 +182,8 @@ fn fold(rows: Vec<&Row>) -> Vec<Entry<'_>> {
 }
 
 fn have_same_cause(first: &Row, second: &Row) -> bool {
-    first.cause.is_some()
-        && first.cause == second.cause
+    first.folding.cause.is_some()
+        && first.folding.cause == second.folding.cause
         && first.check == second.check
         && first.label == second.label
         && first.result == second.result

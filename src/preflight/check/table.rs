@@ -8,48 +8,6 @@ use truemirror_terminal::output::framed_table;
 use super::grants::Script;
 use super::report::{CheckReport, CheckResult, Row};
 
-/// One line of the report.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct TableRow {
-    /// Name of the check.
-    pub check: String,
-    /// `destination`, the name of a mirror, or `all`.
-    pub side: String,
-    /// The result.
-    pub result: CheckResult,
-    /// The finding.
-    pub found: String,
-    /// The remedy; empty if there is nothing to do.
-    pub what_to_do: String,
-}
-
-/// All checks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Table {
-    /// In the order of the checks.
-    pub rows: Vec<TableRow>,
-}
-
-impl Table {
-    fn of(report: &CheckReport) -> Self {
-        let printed = |row: &Row| TableRow {
-            check: row.check.clone(),
-            side: row.label.clone(),
-            result: row.result,
-            found: row.found.clone(),
-            what_to_do: row.what_to_do.clone(),
-        };
-        Self {
-            rows: report.rows.iter().map(printed).collect(),
-        }
-    }
-
-    /// True if a check failed.
-    pub fn failed(&self) -> bool {
-        self.rows.iter().any(|row| row.result == CheckResult::Fail)
-    }
-}
-
 /// The number of each result.
 pub(super) fn summary(results: impl Iterator<Item = CheckResult> + Clone) -> String {
     let [ok, warn, fail] = [CheckResult::Ok, CheckResult::Warn, CheckResult::Fail]
@@ -57,58 +15,45 @@ pub(super) fn summary(results: impl Iterator<Item = CheckResult> + Clone) -> Str
     format!("{ok} OK, {warn} WARN, {fail} FAIL")
 }
 
-impl fmt::Display for Table {
-    /// A table as wide as the terminal, and a summary.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = framed_table(&["check", "mirror/side", "result", "found", "what to do"]);
-        for row in &self.rows {
-            table.add_row([
-                &row.check,
-                &row.side,
-                &row.result.to_string(),
-                &row.found,
-                &row.what_to_do,
-            ]);
-        }
-        write!(
-            f,
-            "{table}\n{}",
-            summary(self.rows.iter().map(|row| row.result))
-        )
-    }
-}
-
 /// The report, and the scripts that grant missing permissions.
 #[derive(Clone, Debug, Serialize)]
 pub struct Findings {
-    /// The table.
-    #[serde(flatten)]
-    pub report: Table,
+    /// In the order of the checks.
+    pub(super) rows: Vec<Row>,
     #[serde(rename = "grants")]
     pub(super) scripts: Vec<Script>,
-    /// The rows of the table with their causes, for the default output.
-    #[serde(skip)]
-    pub(super) rows: Vec<Row>,
     /// The closing lines of the default output, if truemirror has never run.
     #[serde(skip)]
     pub(super) next_step: Option<String>,
 }
 
 impl fmt::Display for Findings {
-    /// The scripts are printed below the table, because a table would wrap their lines.
+    /// A table as wide as the terminal. The scripts are printed below it, because it would wrap their
+    /// lines.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.report, self.scripts_text())
+        let mut table = framed_table(&["check", "mirror/side", "result", "found", "what to do"]);
+        for row in &self.rows {
+            let result = row.result.to_string();
+            table.add_row([&row.check, &row.label, &result, &row.found, &row.what_to_do]);
+        }
+
+        let summary = summary(self.rows.iter().map(|row| row.result));
+        write!(f, "{table}\n{summary}{}", self.scripts_text())
     }
 }
 
 impl Findings {
     pub(super) fn new(report: CheckReport, scripts: Vec<Script>) -> Self {
         Self {
-            report: Table::of(&report),
             scripts,
             rows: report.rows,
             next_step: None,
         }
+    }
+
+    /// True if a check failed.
+    pub fn failed(&self) -> bool {
+        self.rows.iter().any(|row| row.result == CheckResult::Fail)
     }
 
     pub(super) fn scripts_text(&self) -> String {
@@ -139,9 +84,9 @@ mod tests {
         let mut report = CheckReport::default();
         report.ok("versions", "destination", "good");
         report.warn("topics", "m", "compacted", "exclude it");
-        assert!(!Table::of(&report).failed());
+        assert!(!Findings::new(report.clone(), Vec::new()).failed());
         report.fail("brokers", "m", "refused", "start it");
-        let report = Table::of(&report);
+        let report = Findings::new(report, Vec::new());
         assert!(report.failed());
         let text = report.to_string();
         for part in [

@@ -51,7 +51,7 @@ pub(super) async fn run_on(terminal: &Terminal, arguments: &[&str]) -> Printed {
             }
 
             let findings = check(&sites, &args.grants).await;
-            Printed::report(findings_text(&findings, &args), findings.report.failed())
+            Printed::report(findings_text(&findings, &args), findings.failed())
         }
         Command::Plan(args) => {
             let config = Config::load(&args.config.config, site.as_deref()).unwrap();
