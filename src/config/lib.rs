@@ -12,6 +12,7 @@ mod client_properties;
 mod client_settings;
 mod cloud;
 mod document;
+mod files;
 mod filter;
 mod fingerprint;
 mod jaas;
@@ -55,6 +56,7 @@ pub use self::client_properties::properties_file_warning;
 pub use self::client_settings::is_security_key;
 pub use self::cloud::{AwsLogin, CloudProvider};
 pub use self::document::{ConfigError, ConfigErrors, KeyType};
+pub use self::files::{read_limited, read_text, refuse_pipe};
 pub use self::filter::{NameFilter, NamePatterns, PatternError, TopicFilter};
 pub use self::fingerprint::are_known_to_differ;
 pub use self::kerberos::{KerberosLogin, Keytab};
@@ -63,9 +65,7 @@ pub use self::keys::{HTTP_BIND, LISTENER_BIND, is_topic_name};
 pub use self::lists::split_list;
 pub use self::load::{parse_takeover, reverse_mirror_tables};
 pub use self::location::{Location, Property, PropertyError, SecretSource};
-pub use self::properties::{
-    Properties, PropertiesError, PropertiesSyntaxError, read_limited, refuse_pipe,
-};
+pub use self::properties::{Properties, PropertiesError, PropertiesSyntaxError};
 pub use self::scope::Scope;
 pub use self::security::{
     ClientTls, Identity, Login, Oauth, OauthClient, Sasl, Security, ServerTls, TokenOrigin,

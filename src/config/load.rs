@@ -5,8 +5,6 @@
 
 use std::ffi::OsStr;
 use std::fmt;
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
 use serde::Deserialize;
@@ -14,7 +12,8 @@ use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
 
 use super::document::{Document, Section};
-use super::properties::{Properties, refuse_pipe};
+use super::files::{read_limited, read_text, refuse_pipe};
+use super::properties::Properties;
 use super::security_keys::read_security;
 use super::takeover::{Takeover, read_takeover};
 use super::text::decode;
@@ -25,13 +24,13 @@ use super::{Config, ConfigErrors, Security, client_properties, keys, sites};
 const BROKER_ID: &str = "TRUEMIRROR_BROKER_ID";
 
 /// The size limit for a file. A mistaken path, such as /dev/zero, could be endless.
-const LARGEST_FILE_BYTES: u64 = 1 << 20;
+const LARGEST_FILE_BYTES: usize = 1 << 20;
 
 impl Config {
     /// Reads and validates the file at `path`. `TRUEMIRROR_BROKER_ID` overrides
     /// `destination.broker_id`. For `site` and the error, see [`Self::parse`].
     pub fn load(path: &Path, site: Option<&str>) -> Result<Self, ConfigErrors> {
-        let (file, text) = read_text(path)?;
+        let (file, text) = read_named(path)?;
         let mut config = Self::parse(&file, &text, site)?;
 
         if let Some(value) = std::env::var_os(BROKER_ID) {
@@ -46,7 +45,7 @@ impl Config {
         path: &Path,
         site: Option<&str>,
     ) -> Result<(Self, toml::Table), ConfigErrors> {
-        let (file, text) = read_text(path)?;
+        let (file, text) = read_named(path)?;
         let config = Self::parse(&file, &text, site)?;
 
         let tables = tables_of_site(&file, &text, site)?;
@@ -56,7 +55,7 @@ impl Config {
     /// The configuration of the other site, if the file at `path` is a pair configuration.
     pub fn load_other_site(&self, path: &Path) -> Option<Result<Self, ConfigErrors>> {
         let site = self.other_site.as_deref()?;
-        Some(read_text(path).and_then(|(file, text)| Self::parse(&file, &text, Some(site))))
+        Some(read_named(path).and_then(|(file, text)| Self::parse(&file, &text, Some(site))))
     }
 
     /// Parses and validates `text`. `file` is its name in messages. `site` chooses one site of a
@@ -82,7 +81,9 @@ impl Security {
     /// configuration. In the last case, the command uses `[peers.security]`, with which the
     /// processes of `site` call each other.
     pub fn load(path: &Path, site: Option<&str>) -> Result<Self, ConfigErrors> {
-        let (file, bytes) = read_bytes(path)?;
+        let file = path.display().to_string();
+        let bytes =
+            read_limited(path, LARGEST_FILE_BYTES).map_err(|why| unreadable(&file, &why))?;
 
         // Try TOML first, because a line in a long TOML string can look like a Kafka setting.
         let text = decode(&bytes).map_err(|why| unreadable(&file, &why));
@@ -188,25 +189,10 @@ fn read_document<T>(
 }
 
 /// The name of the file in messages, and its text.
-fn read_text(path: &Path) -> Result<(String, String), ConfigErrors> {
-    let (file, bytes) = read_bytes(path)?;
-    let text = decode(&bytes).map_err(|why| unreadable(&file, &why))?;
-    Ok((file, text.into_owned()))
-}
-
-/// The name of the file in messages, and its bytes.
-fn read_bytes(path: &Path) -> Result<(String, Vec<u8>), ConfigErrors> {
+fn read_named(path: &Path) -> Result<(String, String), ConfigErrors> {
     let file = path.display().to_string();
-    let mut bytes = Vec::new();
-    let length = File::open(path)
-        .and_then(|opened| opened.take(LARGEST_FILE_BYTES + 1).read_to_end(&mut bytes))
-        .map_err(|error| unreadable(&file, &error))?;
-
-    if u64::try_from(length).is_ok_and(|length| length > LARGEST_FILE_BYTES) {
-        let message = "the file is larger than 1 MiB, so it is not a configuration";
-        return Err(ConfigErrors::whole_file(&file, message.to_owned()));
-    }
-    Ok((file, bytes))
+    let text = read_text(path, LARGEST_FILE_BYTES).map_err(|why| unreadable(&file, &why))?;
+    Ok((file, text.to_string()))
 }
 
 fn unreadable(file: &str, why: &dyn fmt::Display) -> ConfigErrors {

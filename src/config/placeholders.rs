@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-use super::properties::{Properties, read_limited};
-use super::text::decode;
+use super::files::read_text;
+use super::properties::Properties;
 
 /// The size limit for a file that `${dir:...}` refers to.
 const LARGEST_BYTES: usize = 1 << 20;
@@ -75,10 +75,8 @@ fn append(inner: &str, properties: &Properties, resolved: &mut Resolved) -> Resu
         (Some("DirectoryConfigProvider"), _) | (None, "dir" | "directory") => {
             let (directory, name) = split_argument("DIRECTORY:FILE")?;
             let path = Path::new(directory).join(name);
-            let unreadable = |cause: &str| format!("{} cannot be read: {cause}", path.display());
-            let bytes = read_limited(&path, LARGEST_BYTES);
-            let bytes = bytes.map_err(|error| unreadable(&error.to_string()))?;
-            let text = decode(&bytes).map_err(unreadable)?;
+            let text = read_text(&path, LARGEST_BYTES)
+                .map_err(|cause| format!("{} cannot be read: {cause}", path.display()))?;
             resolved.text.push_str(text.trim_end_matches(['\r', '\n']));
             resolved.files.push(path);
         }

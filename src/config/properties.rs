@@ -2,14 +2,12 @@
 //! value, because it may be a secret.
 
 use std::fmt;
-use std::fs::File;
-use std::io::{self, Read as _};
-use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 use indexmap::IndexMap;
 use zeroize::Zeroizing;
 
+use super::files::{read_limited, refuse_pipe};
 use super::text::decode;
 
 /// The size limit for a file. A mistaken path such as /dev/zero is endless.
@@ -142,32 +140,6 @@ fn decode_or_latin_1(bytes: &[u8]) -> Result<Zeroizing<String>, PropertiesSyntax
             ))
         }
     }
-}
-
-/// Rejects a pipe, which can be read only once and can block forever when it is opened.
-pub fn refuse_pipe(path: &Path) -> io::Result<()> {
-    if path.metadata()?.file_type().is_fifo() {
-        let message = "it is a pipe, and truemirror reads it more than once; use a regular file";
-        return Err(io::Error::other(message));
-    }
-    Ok(())
-}
-
-/// Reads a file that may hold secrets. A file above `largest_bytes`, a whole number of MiB, is an
-/// error.
-pub fn read_limited(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<Vec<u8>>> {
-    let file = File::open(path)?;
-    // Reserve all memory first: a growing buffer would leave a copy of the secrets in memory.
-    let length = usize::try_from(file.metadata()?.len()).unwrap_or(largest_bytes);
-    let capacity = length.min(largest_bytes).saturating_add(1);
-    let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
-
-    let most = u64::try_from(largest_bytes.saturating_add(1)).unwrap_or(u64::MAX);
-    if file.take(most).read_to_end(&mut bytes)? > largest_bytes {
-        let message = format!("it is larger than {} MiB", largest_bytes >> 20);
-        return Err(io::Error::other(message));
-    }
-    Ok(bytes)
 }
 
 /// The line without its last backslash, if the next line continues it.

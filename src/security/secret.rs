@@ -2,16 +2,15 @@
 //! `Secret` is wiped from memory when it is dropped, and never printed.
 
 use std::fmt;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use truemirror_config::{SecretSource, decode};
+use truemirror_config::{SecretSource, read_text};
 use zeroize::Zeroizing;
 
 /// The size limit for a secret. It guards against an endless file, such as /dev/zero, that is
 /// configured by mistake.
-const LONGEST_BYTES: u64 = 64 * 1024;
+const LONGEST_BYTES: usize = 64 * 1024;
 
 /// A string that is wiped from memory when it is dropped. Its debug output is `***`.
 #[derive(Clone, PartialEq, Eq)]
@@ -48,14 +47,8 @@ pub enum SecretError {
         #[source]
         source: io::Error,
     },
-    /// The file is empty, too large or not text.
-    #[error("{} does not hold a secret: {what}", path.display())]
-    NotASecret {
-        /// The file.
-        path: PathBuf,
-        /// The reason why the content is invalid.
-        what: &'static str,
-    },
+    #[error("{} does not hold a secret: it is empty", .0.display())]
+    Empty(PathBuf),
     /// The variable is not set, or is not text.
     #[error("the environment variable {name} is not set")]
     Env {
@@ -86,40 +79,17 @@ pub fn read_secret(source: &SecretSource) -> Result<Secret, SecretError> {
 }
 
 fn read_secret_file(path: &Path) -> Result<Secret, SecretError> {
-    let not_a_secret = |what| SecretError::NotASecret {
-        path: path.to_owned(),
-        what,
-    };
-
-    let bytes = read_file(path).map_err(|source| SecretError::File {
+    let text = read_text(path, LONGEST_BYTES).map_err(|source| SecretError::File {
         path: path.to_owned(),
         source,
     })?;
-    if u64::try_from(bytes.len()).is_ok_and(|length| length > LONGEST_BYTES) {
-        return Err(not_a_secret("it is larger than 64 KiB"));
-    }
 
-    // As a `Secret`, the decoded copy is wiped too.
-    let content = Secret::from(decode(&bytes).map_err(not_a_secret)?.into_owned());
-    let text = content.expose();
-    let text = text.strip_suffix('\n').unwrap_or(text);
+    let text = text.strip_suffix('\n').unwrap_or(&text);
     let text = text.strip_suffix('\r').unwrap_or(text);
     if text.is_empty() {
-        return Err(not_a_secret("it is empty"));
+        return Err(SecretError::Empty(path.to_owned()));
     }
     Ok(text.to_owned().into())
-}
-
-/// Reads a file that may hold a secret. Stops one byte above the limit, so that the caller can tell
-/// that the file is too large.
-pub(super) fn read_file(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
-    // Reserve all memory first: a growing buffer would leave a copy of the secret in memory.
-    let capacity = usize::try_from(LONGEST_BYTES + 1).unwrap_or(0);
-    let mut bytes = Zeroizing::new(Vec::with_capacity(capacity));
-    File::open(path)?
-        .take(LONGEST_BYTES + 1)
-        .read_to_end(&mut bytes)?;
-    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -153,7 +123,8 @@ mod tests {
         let absent = read_secret(&SecretSource::File(dir.path().join("absent"))).unwrap_err();
         assert!(absent.to_string().contains("absent cannot be read"));
         let endless = read_secret(&SecretSource::File("/dev/zero".into())).unwrap_err();
-        assert!(endless.to_string().contains("larger than 64 KiB"));
+        let cause = std::error::Error::source(&endless).unwrap();
+        assert_eq!(cause.to_string(), "it is larger than 64 KiB");
         let unset = read_secret(&SecretSource::Env("TRUEMIRROR_NO_SUCH".into())).unwrap_err();
         assert!(unset.to_string().contains("TRUEMIRROR_NO_SUCH is not set"));
     }

@@ -8,12 +8,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use truemirror_config::decode;
+use truemirror_config::read_text;
 use truemirror_wire::sasl::{Iterations, ScramCredential, ScramHash};
 use zeroize::Zeroizing;
 
-use super::secret::read_file;
 use super::watched::{FileError, Watched};
+
+const LARGEST_BYTES: usize = 64 * 1024;
 
 /// A set of calls that a user may send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -123,14 +124,6 @@ pub enum UsersError {
         #[source]
         source: std::io::Error,
     },
-    /// It is too large, or not text.
-    #[error("{path} is not a valid users file: {what}")]
-    NotUsers {
-        /// The file.
-        path: String,
-        /// The reason why the file is invalid.
-        what: &'static str,
-    },
     /// The file is not valid TOML, or has an unknown key. The message does not show the line
     /// itself, which may hold a credential.
     #[error("{path}:{line}: {what}")]
@@ -188,18 +181,9 @@ impl Users {
     /// See [`UsersError`].
     pub fn load(path: &Path) -> Result<Self, UsersError> {
         let name = path.display().to_string();
-        let bytes = match read_file(path) {
-            Ok(bytes) => bytes,
-            Err(source) => return Err(UsersError::File { path: name, source }),
-        };
-
-        match decode(&bytes) {
-            Ok(text) if bytes.len() <= 64 * 1024 => Self::parse(&name, &text),
-            Ok(_) => Err(UsersError::NotUsers {
-                path: name,
-                what: "it is larger than 64 KiB",
-            }),
-            Err(what) => Err(UsersError::NotUsers { path: name, what }),
+        match read_text(path, LARGEST_BYTES) {
+            Ok(text) => Self::parse(&name, &text),
+            Err(source) => Err(UsersError::File { path: name, source }),
         }
     }
 

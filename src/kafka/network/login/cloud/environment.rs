@@ -5,16 +5,15 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use tokio::io::AsyncReadExt as _;
-use truemirror_config::decode;
+use tokio::task::spawn_blocking;
+use truemirror_config::read_text;
 use truemirror_security::Secret;
-use zeroize::Zeroizing;
 
 use crate::network::endpoint_guard::are_real_endpoints_allowed;
 use crate::network::errors::TokenError;
 
 /// The size limit for a file with profiles, a key or a token.
-const LARGEST_FILE_BYTES: u64 = 1024 * 1024;
+const LARGEST_FILE_BYTES: usize = 1024 * 1024;
 
 /// The longest possible file name (`NAME_MAX`). Tokens and encoded keys are longer, which tells
 /// them apart from paths.
@@ -113,20 +112,15 @@ pub(super) async fn existing(path: Option<PathBuf>) -> Option<PathBuf> {
 
 /// Reads a text file that can hold secrets.
 pub(super) async fn read_file(path: &Path) -> Result<Secret, TokenError> {
-    let unreadable =
-        |why: &str| TokenError::Cloud(format!("{} cannot be read: {why}", path.display()));
-    let file = tokio::fs::File::open(path).await;
-    let file = file.map_err(|error| unreadable(&error.to_string()))?;
-
-    let mut limited = file.take(LARGEST_FILE_BYTES + 1);
-    let mut bytes = Zeroizing::new(Vec::new());
-    let read = limited.read_to_end(&mut bytes).await;
-    read.map_err(|error| unreadable(&error.to_string()))?;
-    if limited.limit() == 0 {
-        return Err(unreadable("it is larger than 1 MiB"));
+    let file = path.to_owned();
+    let reading = spawn_blocking(move || read_text(&file, LARGEST_FILE_BYTES));
+    match reading.await.unwrap_or_else(|error| Err(error.into())) {
+        Ok(text) => Ok(text.to_string().into()),
+        Err(why) => Err(TokenError::Cloud(format!(
+            "{} cannot be read: {why}",
+            path.display()
+        ))),
     }
-
-    Ok(decode(&bytes).map_err(unreadable)?.into_owned().into())
 }
 
 #[cfg(test)]
