@@ -40,9 +40,11 @@ fn no_test_build_contains_the_real_addresses_of_cloud_providers() {
         .chain(["truemirror".to_owned()])
     {
         let tree = tree(&package, "normal,dev");
-        assert_eq!(
-            tree.contains("truemirror_kafka"),
-            tree.contains("truemirror_kafka testing"),
+        let kafka = tree
+            .lines()
+            .find(|line| line.starts_with("truemirror_kafka "));
+        assert!(
+            kafka.is_none_or(|features| features.contains("testing")),
             "{package} needs truemirror-kafka with the feature testing as a dev-dependency"
         );
     }
@@ -52,10 +54,14 @@ fn no_test_build_contains_the_real_addresses_of_cloud_providers() {
 fn the_packaged_program_has_no_code_for_tests() {
     let tree = tree("truemirror", "normal");
     assert!(tree.contains("truemirror_host"), "{tree}");
-    assert!(
-        !tree.contains("testing") && !tree.contains("test-util"),
-        "{tree}"
-    );
+
+    // aws-config always enables that feature of the SDK's other crates.
+    for line in tree.lines().filter(|line| !line.starts_with("aws_")) {
+        assert!(
+            !line.contains("testing") && !line.contains("test-util"),
+            "{line}"
+        );
+    }
 }
 
 #[test]

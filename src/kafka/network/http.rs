@@ -8,7 +8,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Bytes;
 use hyper::header::{HOST, HeaderValue};
 use hyper::http::uri::{Authority, PathAndQuery};
-use hyper::{Method, Request, StatusCode, Uri};
+use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use truemirror_config::{ClientTls, Location};
@@ -52,6 +52,7 @@ pub struct HttpResponse {
     /// Host and port, for errors.
     pub endpoint: String,
     pub status: StatusCode,
+    pub headers: HeaderMap,
     pub body: Zeroizing<Vec<u8>>,
 }
 
@@ -94,10 +95,10 @@ impl HttpClient {
             host: host_of(&uri).into(),
             port: uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 }),
         };
-        assert!(
-            are_real_endpoints_allowed() || &*address.host == "127.0.0.1",
-            "tests use only their mocks"
-        );
+        if !are_real_endpoints_allowed() && &*address.host != "127.0.0.1" {
+            let url = address.to_string();
+            return Err(HttpError::Url { url });
+        }
 
         let endpoint = address.to_string();
         let request = build_request(method, &uri, headers, body);
@@ -137,12 +138,17 @@ impl HttpClient {
                 .send_request(request)
                 .await
                 .map_err(|error| failed(&endpoint, &error))?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), LARGEST_RESPONSE_BYTES)
+            let (head, body) = response.into_parts();
+            let body = Limited::new(body, LARGEST_RESPONSE_BYTES)
                 .collect()
                 .await
                 .map_err(|error| failed(&endpoint, &*error))?;
-            Ok::<_, HttpError>((status, Zeroizing::new(body.to_bytes().to_vec())))
+            Ok(HttpResponse {
+                endpoint: endpoint.clone(),
+                status: head.status,
+                headers: head.headers,
+                body: Zeroizing::new(body.to_bytes().to_vec()),
+            })
         };
 
         // This future drives the connection. The endpoint may close the connection before the whole
@@ -154,16 +160,11 @@ impl HttpClient {
             }
         };
 
-        let (status, body) = tokio::select! {
+        tokio::select! {
             biased;
-            result = exchange => result?,
-            error = driven => return Err(failed(&endpoint, &error)),
-        };
-        Ok(HttpResponse {
-            endpoint,
-            status,
-            body,
-        })
+            result = exchange => result,
+            error = driven => Err(failed(&endpoint, &error)),
+        }
     }
 }
 

@@ -79,18 +79,7 @@ pub(super) fn form(fields: &[(&str, &str)]) -> Zeroizing<String> {
 
 /// Percent-encodes everything except the unreserved characters of RFC 3986.
 pub(super) fn encoded(text: &str) -> Zeroizing<String> {
-    use std::fmt::Write as _;
-    let mut encoded = String::with_capacity(text.len().saturating_mul(3));
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                encoded.push(char::from(byte));
-            }
-            // Writing to a String cannot fail.
-            byte => drop(write!(encoded, "%{byte:02X}")),
-        }
-    }
-    Zeroizing::new(encoded)
+    Zeroizing::new(urlencoding::encode(text).into_owned())
 }
 
 #[cfg(test)]

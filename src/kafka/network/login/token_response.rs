@@ -72,6 +72,7 @@ mod tests {
     fn a_token_response_yields_a_token_with_its_lifetime_or_an_error() {
         let read = |status: u16, body: &str| {
             let response = HttpResponse {
+                headers: hyper::HeaderMap::new(),
                 endpoint: "idp:443".to_owned(),
                 status: StatusCode::from_u16(status).unwrap(),
                 body: body.as_bytes().to_vec().into(),

@@ -1,6 +1,6 @@
-//! The inputs for authenticating with AWS or Google Cloud: environment variables, the clouds'
-//! well-known addresses, and credential files. No other cloud authentication code reads a variable
-//! or has a default address, and test builds get neither, so tests cannot reach a real cloud.
+//! The inputs for authenticating with AWS or Google Cloud: environment variables, Google's
+//! well-known addresses, and credential files. Test builds get neither variables nor addresses, so
+//! tests cannot use a real cloud's credentials.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -29,16 +29,6 @@ pub(super) struct Environment {
 /// The URLs that apply if no variable names another.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Endpoints {
-    /// Amazon's Security Token Service, with `REGION` in place of the region.
-    pub(super) sts: String,
-    /// The same for regions in China.
-    pub(super) sts_china: String,
-    /// The agent of Amazon ECS.
-    pub(super) container: String,
-    /// The metadata service of Amazon EC2.
-    pub(super) instance: String,
-    /// The same over IPv6.
-    pub(super) instance_ipv6: String,
     /// Google's metadata server.
     pub(super) google_metadata: String,
     /// Google's token endpoint.
@@ -63,11 +53,6 @@ impl Environment {
         Self {
             variables: variables.collect(),
             endpoints: Endpoints {
-                sts: "https://sts.REGION.amazonaws.com".to_owned(),
-                sts_china: "https://sts.REGION.amazonaws.com.cn".to_owned(),
-                container: "http://169.254.170.2".to_owned(),
-                instance: "http://169.254.169.254".to_owned(),
-                instance_ipv6: "http://[fd00:ec2::254]".to_owned(),
                 google_metadata: "http://metadata.google.internal".to_owned(),
                 google_token: "https://oauth2.googleapis.com/token".to_owned(),
             },

@@ -33,11 +33,6 @@ pub(super) fn environment(url: &str, variables: &[(&str, &str)]) -> Environment 
     Environment {
         variables: variables.collect(),
         endpoints: Endpoints {
-            sts: format!("{url}/sts/REGION"),
-            sts_china: format!("{url}/china/REGION"),
-            container: format!("{url}/container"),
-            instance: format!("{url}/instance"),
-            instance_ipv6: format!("{url}/ipv6"),
             google_metadata: format!("{url}/google"),
             google_token: format!("{url}/token"),
         },
@@ -58,7 +53,11 @@ impl Mock {
             .iter()
             .map(|(status, body)| {
                 let length = body.len();
-                format!("HTTP/1.1 {status} Mock\r\ncontent-length: {length}\r\n\r\n{body}")
+                // The metadata service of EC2 says how long its session lasts.
+                format!(
+                    "HTTP/1.1 {status} Mock\r\nx-aws-ec2-metadata-token-ttl-seconds: 21600\r\n\
+                     content-length: {length}\r\n\r\n{body}"
+                )
             })
             .collect();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -2,11 +2,13 @@
 //! credentials that the cloud's own tools would find. `oauth` caches the tokens and decides when a
 //! new one is needed.
 
+#[cfg(feature = "aws")]
 mod aws;
 mod environment;
 mod google;
 pub(super) mod mock;
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use truemirror_config::CloudProvider;
@@ -20,7 +22,7 @@ use crate::network::errors::TokenError;
 pub(super) struct Cloud {
     provider: CloudProvider,
     environment: Environment,
-    http: HttpClient,
+    http: Arc<HttpClient>,
 }
 
 impl Cloud {
@@ -32,7 +34,7 @@ impl Cloud {
             environment: Environment::from_process_env(),
             // A request times out before the caller does, so that the error names the unresponsive
             // endpoint.
-            http: token_client(None, whose, timeout / 2),
+            http: Arc::new(token_client(None, whose, timeout / 2)),
         }
     }
 
@@ -45,7 +47,12 @@ impl Cloud {
         let environment = &self.environment;
         let http = &self.http;
         match &self.provider {
+            #[cfg(feature = "aws")]
             CloudProvider::Aws(login) => aws::token(login, broker, environment, http, now).await,
+            #[cfg(not(feature = "aws"))]
+            CloudProvider::Aws(_) => Err(TokenError::Cloud(format!(
+                "{broker} needs a token from AWS: build truemirror with the feature aws"
+            ))),
             CloudProvider::Google => google::token(environment, http, now).await,
         }
     }
@@ -53,20 +60,16 @@ impl Cloud {
 
 #[cfg(test)]
 mod tests {
-    use truemirror_config::AwsLogin;
     use truemirror_domain::error_chain::chain;
 
     use super::*;
 
     #[tokio::test]
     async fn a_test_build_knows_no_real_cloud_address() {
-        let aws = CloudProvider::Aws(AwsLogin::default());
-        for provider in [aws, CloudProvider::Google] {
-            let cloud = Cloud::new(&provider, "tests", Duration::from_secs(300));
-            assert_eq!(cloud.environment, Environment::default());
-            let error = cloud.token(mock::BROKER, mock::now()).await.unwrap_err();
-            let error = chain(&error).to_string();
-            assert!(error.ends_with("is not a token endpoint URL"), "{error}");
-        }
+        let cloud = Cloud::new(&CloudProvider::Google, "tests", Duration::from_secs(300));
+        assert_eq!(cloud.environment, Environment::default());
+        let error = cloud.token(mock::BROKER, mock::now()).await.unwrap_err();
+        let error = chain(&error).to_string();
+        assert!(error.ends_with("is not a token endpoint URL"), "{error}");
     }
 }

@@ -1,142 +1,64 @@
-//! Signs URLs with AWS Signature Version 4, and builds the Amazon MSK token, which is such a URL.
-//! The caller supplies the credentials and the current time.
+//! Builds the token for Amazon MSK, which is a URL with an AWS Signature Version 4. The caller
+//! supplies the credentials and the current time.
 
-use std::fmt::Write as _;
+use std::iter::empty;
 use std::time::{Duration, SystemTime};
 
+use aws_credential_types::Credentials;
+use aws_sigv4::http_request::{
+    SignableBody, SignableRequest, SignatureLocation, SigningSettings, sign,
+};
+use aws_sigv4::sign::v4::SigningParams;
+use aws_smithy_runtime_api::box_error::BoxError;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use ring::digest::{SHA256, digest};
-use ring::hmac;
 use truemirror_security::Secret;
-use zeroize::Zeroizing;
 
 use crate::network::login::http::form;
 
 /// Amazon accepts a signature for this time.
 pub(super) const LIFETIME: Duration = Duration::from_secs(900);
 
-const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+/// `agent` names this program in Amazon's logs.
+pub(super) fn msk_token(
+    credentials: Credentials,
+    region: &str,
+    agent: &str,
+    now: SystemTime,
+) -> Result<Secret, BoxError> {
+    let mut settings = SigningSettings::default();
+    settings.signature_location = SignatureLocation::QueryParams;
+    settings.expires_in = Some(LIFETIME);
+    let identity = credentials.into();
+    let parameters = SigningParams::builder()
+        .identity(&identity)
+        .region(region)
+        .name("kafka-cluster")
+        .time(now)
+        .settings(settings);
 
-/// The keys of an IAM user, or of a session of a role.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Credentials {
-    pub(super) key_id: String,
-    pub(super) secret_key: Secret,
-    pub(super) session_token: Option<Secret>,
-    /// The end of the session, if it is known.
-    pub(super) expiry: Option<SystemTime>,
-}
+    // truemirror never sends a request to this host. The broker does, to verify the token.
+    let url = format!("https://kafka.{region}.amazonaws.com/?Action=kafka-cluster%3AConnect");
+    let request = SignableRequest::new("GET", &url, empty(), SignableBody::empty())?;
+    let (signature, _) = sign(request, &parameters.build()?.into())?.into_parts();
 
-/// Signs requests to the services of one region.
-pub(super) struct Signer<'s> {
-    pub(super) credentials: &'s Credentials,
-    pub(super) region: &'s str,
-    pub(super) now: SystemTime,
-}
-
-impl Signer<'_> {
-    /// The token for OAUTHBEARER. `agent` names this program in Amazon's logs.
-    pub(super) fn msk_token(&self, agent: &str) -> Secret {
-        // truemirror never sends a request to this host. The broker does, to verify the token.
-        let host = format!("kafka.{}.amazonaws.com", self.region);
-        let action = [("Action", "kafka-cluster:Connect")];
-        let query = self.query("kafka-cluster", &host, "/", &action);
-
-        let agent = form(&[("User-Agent", agent)]);
-        let url = Zeroizing::new(format!("https://{host}/?{}&{}", *query, *agent));
-        BASE64_URL_SAFE_NO_PAD.encode(url.as_bytes()).into()
-    }
-
-    /// The query of a GET request: `parameters` and their signature.
-    pub(super) fn query(
-        &self,
-        service: &str,
-        host: &str,
-        path: &str,
-        parameters: &[(&str, &str)],
-    ) -> Zeroizing<String> {
-        let rfc_3339 = humantime::format_rfc3339_seconds(self.now).to_string();
-        let time = rfc_3339.replace(['-', ':'], "");
-        let day = time.split('T').next().unwrap_or_default();
-        let scope = format!("{day}/{}/{service}/aws4_request", self.region);
-
-        let credential = format!("{}/{scope}", self.credentials.key_id);
-        let expires = LIFETIME.as_secs().to_string();
-        let mut fields = parameters.to_vec();
-        fields.extend([
-            ("X-Amz-Algorithm", ALGORITHM),
-            ("X-Amz-Credential", credential.as_str()),
-            ("X-Amz-Date", time.as_str()),
-            ("X-Amz-Expires", expires.as_str()),
-            ("X-Amz-SignedHeaders", "host"),
-        ]);
-        if let Some(token) = &self.credentials.session_token {
-            fields.push(("X-Amz-Security-Token", token.expose()));
-        }
-
-        let request_hash = sha256(&canonical_request(host, path, &fields));
-        let string_to_sign = format!("{ALGORITHM}\n{time}\n{scope}\n{request_hash}");
-        let key = self.signing_key(day, service);
-        let signature = hex(hmac::sign(&key, string_to_sign.as_bytes()).as_ref());
-
-        fields.push(("X-Amz-Signature", signature.as_str()));
-        form(&fields)
-    }
-
-    /// The key for one day, region and service, derived from the secret key.
-    fn signing_key(&self, day: &str, service: &str) -> hmac::Key {
-        let secret = Zeroizing::new(format!("AWS4{}", self.credentials.secret_key.expose()));
-        let mut key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
-        for part in [day, self.region, service, "aws4_request"] {
-            let next = hmac::sign(&key, part.as_bytes());
-            key = hmac::Key::new(hmac::HMAC_SHA256, next.as_ref());
-        }
-        key
-    }
-}
-
-/// The form of a GET request that the signature covers: the sorted query, the header `host`, and
-/// the hash of the empty body.
-fn canonical_request(host: &str, path: &str, fields: &[(&str, &str)]) -> Zeroizing<String> {
-    let mut sorted = fields.to_vec();
-    sorted.sort_unstable();
-    let query = form(&sorted);
-
-    let body_hash = sha256("");
-    Zeroizing::new(format!(
-        "GET\n{path}\n{}\nhost:{host}\n\nhost\n{body_hash}",
-        *query
-    ))
-}
-
-fn sha256(text: &str) -> String {
-    hex(digest(&SHA256, text.as_bytes()).as_ref())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for byte in bytes {
-        // Writing to a String cannot fail.
-        write!(text, "{byte:02x}").ok();
-    }
-    text
+    let mut fields = Vec::from_iter(
+        signature
+            .params()
+            .iter()
+            .map(|(name, value)| (*name, &**value)),
+    );
+    fields.push(("User-Agent", agent));
+    let signed = Secret::from(format!("{url}&{}", *form(&fields)));
+    Ok(BASE64_URL_SAFE_NO_PAD.encode(signed.expose()).into())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::network::login::cloud::mock::now;
-
-    /// The example keys of Amazon's documentation.
-    fn keys(session_token: Option<&str>) -> Credentials {
-        Credentials {
-            key_id: "AKIDEXAMPLE".to_owned(),
-            secret_key: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY".to_owned().into(),
-            session_token: session_token.map(|token| token.to_owned().into()),
-            expiry: None,
-        }
-    }
 
     /// The expected tokens are from aws-msk-iam-sasl-signer-python 1.0.2 with botocore 1.45.8:
     /// `generate_auth_token_from_credentials_provider(region,
@@ -164,40 +86,19 @@ mod tests {
                  NjRmNmNiMWIxYzBiZGQxMGIyY2RhODRkNTAwYmZiMjkyMGYmVXNlci1BZ2VudD1hd3MtbXNrLWlhbS1zYXNsLXNpZ25lci1weXRob24lMkYxLjAuMg",
             ),
         ] {
-            let credentials = keys(session_token);
-            let signer = Signer {
-                credentials: &credentials,
-                region,
-                now: now(),
-            };
-            let token = signer.msk_token("aws-msk-iam-sasl-signer-python/1.0.2");
-            assert_eq!(token.expose(), wanted, "{region}");
+            // The example keys of Amazon's documentation.
+            let secret_key = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
+            let session_token = session_token.map(str::to_owned);
+            let keys = Credentials::new("AKIDEXAMPLE", secret_key, session_token, None, "tests");
+            let agent = "aws-msk-iam-sasl-signer-python/1.0.2";
+            let token = msk_token(keys, region, agent, now()).unwrap();
+            assert_eq!(parts(token.expose()), parts(wanted), "{region}");
         }
     }
 
-    /// The expected query is from `SigV4QueryAuth(keys, "sts", "eu-west-1", expires=900)` of the
-    /// same botocore, at the same time.
-    #[test]
-    fn parameters_are_sorted_for_the_signature() {
-        let credentials = keys(None);
-        let signer = Signer {
-            credentials: &credentials,
-            region: "eu-west-1",
-            now: now(),
-        };
-        let parameters = [
-            ("Action", "AssumeRole"),
-            ("Version", "2011-06-15"),
-            ("RoleArn", "arn:aws:iam::123456789012:role/mirror"),
-            ("RoleSessionName", "truemirror"),
-        ];
-        assert_eq!(
-            *signer.query("sts", "sts.eu-west-1.amazonaws.com", "/", &parameters),
-            "Action=AssumeRole&Version=2011-06-15&RoleArn=arn%3Aaws%3Aiam%3A%3A123456789012%\
-             3Arole%2Fmirror&RoleSessionName=truemirror&X-Amz-Algorithm=AWS4-HMAC-SHA256&\
-             X-Amz-Credential=AKIDEXAMPLE%2F20260102%2Feu-west-1%2Fsts%2Faws4_request&\
-             X-Amz-Date=20260102T030405Z&X-Amz-Expires=900&X-Amz-SignedHeaders=host&\
-             X-Amz-Signature=9f5085c05375f55c586cacfbec67352084d2a92ad6596b856c4f3e8d07b7f87a"
-        );
+    /// The address and the parameters of the URL in a token. Their order has no meaning.
+    fn parts(token: &str) -> BTreeSet<String> {
+        let url = String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(token).unwrap()).unwrap();
+        url.split(['?', '&']).map(str::to_owned).collect()
     }
 }
