@@ -3,8 +3,6 @@
 
 use toml::{Table, Value};
 
-use crate::quoting;
-
 /// Comments in a written configuration.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Marks<'m> {
@@ -58,7 +56,7 @@ fn write_table(out: &mut String, path: &str, values: &Table, marks: &Marks<'_>) 
     let fill_in = marks.fill_in.iter().filter(|entry| entry.table == path);
     for (key, value) in values.iter().filter(|(_, value)| !value.is_table()) {
         if !fill_in.clone().any(|entry| entry.key == key) {
-            out.push_str(&format!("{key} = {}\n", literal(value)));
+            out.push_str(&format!("{key} = {value}\n"));
         }
     }
     for entry in fill_in {
@@ -69,27 +67,6 @@ fn write_table(out: &mut String, path: &str, values: &Table, marks: &Marks<'_>) 
     for (key, value) in values {
         if let Value::Table(inner) = value {
             write_table(out, &format!("{path}.{key}"), inner, marks);
-        }
-    }
-}
-
-fn literal(value: &Value) -> String {
-    match value {
-        Value::String(text) => quoting::value(text),
-        Value::Integer(number) => number.to_string(),
-        Value::Float(number) => format!("{number:?}"),
-        Value::Boolean(flag) => flag.to_string(),
-        Value::Datetime(time) => time.to_string(),
-        Value::Array(items) => {
-            let items: Vec<String> = items.iter().map(literal).collect();
-            format!("[{}]", items.join(", "))
-        }
-        Value::Table(fields) => {
-            let fields = fields.iter();
-            let fields: Vec<String> = fields
-                .map(|(key, value)| format!("{key} = {}", literal(value)))
-                .collect();
-            format!("{{ {} }}", fields.join(", "))
         }
     }
 }
