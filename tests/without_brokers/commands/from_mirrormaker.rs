@@ -214,7 +214,32 @@ async fn each_mm2_property_is_imported_or_reported() {
 #[tokio::test]
 async fn each_connector_setting_is_imported_or_reported() {
     for (key, value, part, wanted) in [
-        ("transforms", json!("hide"), Warning, "will arrive unmasked"),
+        ("transforms", json!("hide"), Refusal, "transforms = hide"),
+        ("transforms", json!(""), Harmless, "transforms"),
+        (
+            "predicates",
+            json!("isCard"),
+            Refusal,
+            "predicates = isCard",
+        ),
+        (
+            "topic.filter.class",
+            json!("a.Own"),
+            Refusal,
+            "topic.filter.class = a.Own",
+        ),
+        (
+            "topic.filter.class",
+            json!("org.apache.kafka.connect.mirror.DefaultTopicFilter"),
+            Harmless,
+            "topic.filter.class",
+        ),
+        (
+            "producer.interceptor.classes",
+            json!("a.Mask"),
+            Refusal,
+            "a.Mask",
+        ),
         (
             "key.converter",
             json!("a.ByteArrayConverter"),

@@ -2,7 +2,7 @@
 //! learns what truemirror ignores. Notes never show values, which may be secrets.
 
 use super::file::{File, Usage};
-use super::reasons::{OVERRIDDEN, reason};
+use super::reasons::{OVERRIDDEN, narrows_flow, reason};
 use crate::init::notes::Notes;
 
 /// The maximum length of a word between the dots of a plausible key. The dot-separated parts of a
@@ -29,6 +29,34 @@ enum Scope {
     /// The reverse of an imported flow, in a configuration for both directions.
     Failback,
     Elsewhere,
+}
+
+/// Fails if an imported flow has a transform, a predicate, a filter class or an interceptor. The
+/// message shows these values, because they name classes and are no secrets.
+pub(super) fn refuse_narrowed_flows(file: &File, roles: &Roles<'_>) -> Result<(), String> {
+    let mut settings = Vec::new();
+    for entry in file.entries() {
+        let (scope, name) = roles.scoped(&entry.key);
+        // Connectors that disagree have a value in at least one of them.
+        let value = if entry.is_disputed {
+            "..."
+        } else {
+            entry.written.trim()
+        };
+        if !matches!(scope, Scope::Elsewhere) && narrows_flow(name, value) {
+            settings.push(format!("{} = {}", entry.key, value.escape_debug()));
+        }
+    }
+    if settings.is_empty() {
+        return Ok(());
+    }
+
+    Err(format!(
+        "truemirror copies records unchanged, so it would copy data that these settings mask or \
+         drop: {}. In a copy of the file, exclude the topics and groups that must not be copied as \
+         they are, remove these settings, and import that copy",
+        settings.join("; ")
+    ))
 }
 
 pub(super) fn note(file: &File, roles: &Roles<'_>, notes: &mut Notes) {

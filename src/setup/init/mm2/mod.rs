@@ -79,6 +79,7 @@ pub(super) fn import(file: &File, args: &InitArgs, notes: &mut Notes) -> Result<
         target,
         is_pair: args.pair.is_some(),
     };
+    left_out::refuse_narrowed_flows(file, &roles)?;
     for other in &others {
         note_other_flow(other, &roles, notes);
     }

@@ -33,15 +33,7 @@ const fn harmless(text: &'static str) -> Reason {
 }
 
 /// Words that occur in keys, and the reason for a key that contains one. The first match wins.
-const REASONS: [(&[&str], Reason); 12] = [
-    (
-        &["transforms", "predicates", "interceptor.classes"],
-        warning(
-            "transforms and interceptors no longer run: a field that they mask or remove will \
-             arrive unmasked, a record that they drop will arrive, and no topic is renamed. \
-             Exclude the topics that must not be copied as they are",
-        ),
-    ),
+const REASONS: [(&[&str], Reason); 11] = [
     (&["converter"], harmless(SAME_BYTES)),
     (
         &["security.protocol", "sasl", "ssl"],
@@ -56,8 +48,13 @@ const REASONS: [(&[&str], Reason); 12] = [
         warning("truemirror has one list of addresses for each cluster; check bootstrap_servers"),
     ),
     (
-        &["filter.class"],
-        warning("truemirror cannot run Java classes; check include and exclude"),
+        &[
+            "filter.class",
+            "transforms",
+            "predicates",
+            "interceptor.classes",
+        ],
+        harmless("it changes no record and excludes nothing"),
     ),
     (&["class"], warning("truemirror cannot run Java classes")),
     (
@@ -130,6 +127,19 @@ pub(super) fn reason(name: &str, value: Option<&str>) -> Reason {
     } else {
         warning("no equivalent; check the spelling, and whether you depend on it")
     }
+}
+
+/// True if the setting can drop or change records, or exclude topics, groups or configs, with a Java
+/// class. Without it, truemirror would copy more than MirrorMaker 2 does.
+pub(super) fn narrows_flow(name: &str, value: &str) -> bool {
+    const DEFAULT_FILTERS: &str = "org.apache.kafka.connect.mirror.Default";
+
+    let is_list =
+        ["transforms", "predicates"].contains(&name) || name.ends_with("interceptor.classes");
+    let is_type = (name.starts_with("transforms.") || name.starts_with("predicates."))
+        && name.ends_with(".type");
+    let is_filter = name.ends_with("filter.class") && !value.starts_with(DEFAULT_FILTERS);
+    (is_list || is_type || is_filter) && !value.is_empty()
 }
 
 /// True if this setting, after a cluster's alias, is one that truemirror's security section reads.
