@@ -48,6 +48,7 @@ pub(crate) fn listener_security(
     Ok(ListenerSecurity {
         tls: tls.transpose().map_err(AppError::Files)?,
         users: users.transpose().map_err(AppError::Files)?,
+        is_insecure: config.insecure,
     })
 }
 

@@ -6,6 +6,7 @@ pub mod programs;
 pub mod random;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated;
+pub mod socket_owner;
 pub mod systemd;
 pub mod workers;
 

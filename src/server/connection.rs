@@ -250,6 +250,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
                 Event::Frame(Ok(frame)) => {
                     end = self
                         .take(connection, frame)
+                        .await
                         .err()
                         .map(CloseReason::Rejected)
                 }
@@ -311,13 +312,13 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Exchange<R, W> {
         })
     }
 
-    fn take<S: Service>(
+    async fn take<S: Service>(
         &mut self,
         connection: &Connection<S>,
         frame: bytes::Bytes,
     ) -> Result<(), ConnectionError> {
         let request_bytes = frame.len();
-        let response = connection.dispatch.handle(frame)?;
+        let response = connection.dispatch.handle(frame).await?;
 
         self.requests = self.requests.saturating_add(1);
         self.held_bytes = self.held_bytes.saturating_add(request_bytes);

@@ -47,13 +47,14 @@ macro_rules! calls {
         /// they see immediately that this is not a broker.
         fn offered_calls(has_login: bool) -> Vec<ApiVersion> {
             let mut offered = vec![
-                ApiVersion::of::<ApiVersionsRequest>(),
-                ApiVersion::of::<ReportCommandRequest>(),
-                $( ApiVersion::of::<$request>(), )+
+                versions_of::<ApiVersionsRequest>(),
+                versions_of::<ReportCommandRequest>(),
+                versions_of::<CheckOperatorRequest>(),
+                $( versions_of::<$request>(), )+
             ];
             if has_login {
-                offered.push(ApiVersion::of::<SaslHandshakeRequest>());
-                offered.push(ApiVersion::of::<SaslAuthenticateRequest>());
+                offered.push(versions_of::<SaslHandshakeRequest>());
+                offered.push(versions_of::<SaslAuthenticateRequest>());
             }
             offered.sort_by_key(|range| range.api_key);
             offered
@@ -62,7 +63,7 @@ macro_rules! calls {
         impl<S: Service> Dispatch<S> {
             /// The future of the response to the request in `frame`. The work begins with the first
             /// poll.
-            pub(super) fn handle(
+            pub(super) async fn handle(
                 &self,
                 frame: Bytes,
             ) -> Result<BoxFuture<'static, ResponseFrame>, ConnectionError> {
@@ -83,17 +84,22 @@ macro_rules! calls {
                     }
                     ReportCommandRequest::API_KEY => {
                         let report: ReportCommandRequest = decode_body(&header, &mut reader)?;
-                        let response = self.refusal(&report)?.unwrap_or_else(|| {
+                        let response = self.refusal(&report).await?.unwrap_or_else(|| {
                             self.command_log.report(&self.access, &report);
                             ReportCommandResponse::default()
                         });
                         Ok(self.call::<ReportCommandRequest>(header, None, ready(response)))
                     }
+                    CheckOperatorRequest::API_KEY => {
+                        let request: CheckOperatorRequest = decode_body(&header, &mut reader)?;
+                        let response = self.refusal(&request).await?.unwrap_or_default();
+                        Ok(self.call::<CheckOperatorRequest>(header, None, ready(response)))
+                    }
                     $(
                         $request::API_KEY => {
                             let request = decode_body::<$request>(&header, &mut reader)?;
                             let change = request.change();
-                            if let Some(refusal) = self.refusal(&request)? {
+                            if let Some(refusal) = self.refusal(&request).await? {
                                 return Ok(self.call::<$request>(header, change, ready(refusal)));
                             }
 
@@ -175,10 +181,16 @@ pub(super) fn answer_api_versions(
 impl<S: Service> Dispatch<S> {
     /// Returns a response with an authorization error if the connection's user may not make this
     /// request; otherwise `None`.
-    fn refusal<R: MirrorRequest<Response: MirrorResponse>>(
+    async fn refusal<R: MirrorRequest<Response: MirrorResponse>>(
         &self,
         request: &R,
     ) -> Result<Option<R::Response>, ConnectionError> {
+        let writes_states = R::API_KEY == WriteMirrorStatesRequest::API_KEY;
+        let is_logged = request.change().is_some() || R::API_KEY == ReportCommandRequest::API_KEY;
+        if writes_states || is_logged || request.needs_operator() {
+            self.access.identify().await;
+        }
+
         let roles = self
             .access
             .roles()
@@ -186,7 +198,7 @@ impl<S: Service> Dispatch<S> {
                 user: self.access.name().to_owned(),
             })?;
 
-        let (is_allowed, role) = if R::API_KEY == WriteMirrorStatesRequest::API_KEY {
+        let (is_allowed, role) = if writes_states {
             (roles.may_write_states(), "peer")
         } else if request.needs_operator() {
             (roles.may_change(), "operator")
@@ -199,9 +211,11 @@ impl<S: Service> Dispatch<S> {
 
         let api = R::NAME;
         let user = self.access.name();
-        warn!(peer = %self.peer, user, api, "request denied: the user does not have the role \
-                                             {role}");
-        let message = format!("{api} needs the role {role}, which user {user:?} does not have");
+        // Each `status` of an observer asks this question.
+        if R::API_KEY != CheckOperatorRequest::API_KEY {
+            warn!(peer = %self.peer, user, api, "request denied: the user does not have the role {role}");
+        }
+        let message = self.access.lacks(api, role);
         let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         Ok(Some(R::Response::refused(code, Some(message.into()))))
     }
@@ -279,7 +293,7 @@ mod tests {
             keys,
             [
                 18, 95, 96, 98, 99, 100, 101, 102, 103, 104, 106, 10000, 10001, 10002, 10003,
-                10004, 10005, 10006, 10007, 10008, 10009, 10010, 10011
+                10004, 10005, 10006, 10007, 10008, 10009, 10010, 10011, 10012
             ]
         );
         for range in offered {

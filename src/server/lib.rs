@@ -117,11 +117,13 @@ pub async fn serve<S: Service>(
     security: ListenerSecurity,
     stop: CancellationToken,
 ) {
-    match listener.local_addr() {
+    let address = listener.local_addr();
+    match &address {
         Ok(addr) => info!(addr = %addr, "listener ready for peers and operators"),
         Err(error) => warn!(%error, "listener on an unknown address"),
     }
 
+    let address = address.ok();
     let options = Arc::new(options);
     let security = Arc::new(security);
     let error_log = Arc::new(ErrorLog::new(metrics.clone()));
@@ -158,7 +160,7 @@ pub async fn serve<S: Service>(
                 service: service.clone(),
                 metrics: metrics.clone(),
                 peer,
-                access: Access::Anybody,
+                access: security.without_login(peer, address),
                 command_log: Arc::new(CommandLog::new(site.clone(), peer)),
                 answer_timeout: options.answer_timeout,
             },

@@ -15,8 +15,10 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{CommandResult, ReportCommandRequest};
 
 use super::arguments::RouteArgs;
+use super::connection::findings::{labelled, missing_role};
 use super::connection::invocation::Invocation;
 use super::connection::server::{OperateError, Server, ServerArgs};
+use super::output::console::eprint;
 use super::routing::route::{Route, listener_address};
 use super::routing::target::Target;
 use crate::exit;
@@ -139,7 +141,8 @@ impl Reporter {
         target
     }
 
-    /// Reports how the command ended, given its exit code or error.
+    /// Reports how the command ended, given its exit code or error. After a dry run, tells a caller
+    /// who could not run the real command.
     pub(crate) async fn end(self, ending: &Result<u8, OperateError>) {
         let invocation = &self.invocation;
         // The process has already logged the change request.
@@ -163,6 +166,12 @@ impl Reporter {
             },
         };
         report.send(listener).await;
+
+        if self.dry_run
+            && let Ok(Some(note)) = timeout(REPORT_TIMEOUT, missing_role(listener)).await
+        {
+            eprint(&labelled("NOTE: ", &[note])).ok();
+        }
     }
 
     /// Classifies the outcome for the report. Returns `None` if the process is not responding,

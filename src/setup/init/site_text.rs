@@ -15,10 +15,7 @@ const FILL_METHOD: &str = "method = \"takeover\"   # speeds up old and transacti
 pub(super) fn process_tables() -> String {
     format!(
         r"# Commands (listener.bind, {LISTENER_BIND}) and the status page (http.bind, {HTTP_BIND}) require no authentication.
-# They are reachable only from the local host, where any user can run a switch or a failover.
-
-[log]
-hide_records = true   # keeps record keys and values out of logs, error messages and command output
+# They are reachable only from the local host, and only root and the user of truemirror can make changes.
 "
     )
 }

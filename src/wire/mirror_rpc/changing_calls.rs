@@ -9,7 +9,7 @@ use super::changes::{
     RecoverMirrorTopicsRequest, ResumeMirrorTopicsRequest, StartMirrorTopicsRequest, StopKind,
     StopMirrorTopicsRequest,
 };
-use super::commands::ReportCommandRequest;
+use super::commands::{CheckOperatorRequest, ReportCommandRequest};
 use super::failovers::{
     AbandonSourceRequest, BeginSwitchRequest, CancelSwitchRequest, DescribeCopiesRequest,
     DescribeSignsRequest, DescribeStopsRequest,
@@ -100,6 +100,11 @@ pub trait MirrorRequest: Request {
     }
 }
 
+impl MirrorRequest for CheckOperatorRequest {
+    fn needs_operator(&self) -> bool {
+        true
+    }
+}
 impl MirrorRequest for DescribeApplicationsRequest {}
 impl MirrorRequest for DescribeClusterMirrorsRequest {}
 impl MirrorRequest for DescribeCopiesRequest {}

@@ -147,6 +147,7 @@ impl Listening {
             TlsServer::new("listener", &config, Arc::new(|_| {})).unwrap()
         });
         let security = ListenerSecurity {
+            is_insecure: false,
             tls,
             users: Some(Users::open(&users_file(&test_ca)).unwrap()),
         };

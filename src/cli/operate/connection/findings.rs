@@ -10,7 +10,7 @@ use truemirror_readiness::{
     Depth, FailoverVerdict, Finding, Report, Severity, SourceContact, SwitchVerdict,
 };
 use truemirror_terminal::selection::Selection;
-use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
+use truemirror_wire::mirror_rpc::{CheckOperatorRequest, DescribeReadinessRequest};
 
 use super::server::decode_report;
 use super::server::{OperateError, Server, ServerArgs};
@@ -37,6 +37,27 @@ pub(crate) async fn request_report(
     let server = Server::connect(&listener).await?;
     let response = server.call_checked("readiness", request).await?;
     decode_report("readiness", args, &response.report)
+}
+
+/// A note for a caller who can read, but could not fail over.
+pub(crate) async fn missing_role(args: &ServerArgs) -> Option<Finding> {
+    let server = Server::connect(args).await.ok()?;
+    let response = server.call(&CheckOperatorRequest::default()).await.ok()?;
+    response.error_code.ok().err()?;
+
+    let text = format!(
+        "you could not switch or fail over through {}\n{}",
+        args.server,
+        response.error_message.unwrap_or_default()
+    );
+    let remedy = "get an operator's access before you need it: \
+                  docs/reference/security.md#listener-users-and-roles";
+    Some(Finding::new(
+        Severity::Note,
+        Code::RightsMissing,
+        text,
+        remedy,
+    ))
 }
 
 /// The verdict for a switch. Waits for a process that has just started, because its verdict blocks

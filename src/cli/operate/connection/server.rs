@@ -108,7 +108,8 @@ fn refusal_advice(code: ErrorCode) -> &'static str {
     if code.is_coordinator_error() {
         "\nTry again. If the site has other processes, select one with --server HOST:PORT"
     } else if code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
-        "\nNothing was changed. Provide an operator's credentials with --command-config FILE"
+        "\nNothing was changed. If the listener has users, provide an operator's credentials with \
+         --command-config FILE"
     } else {
         ""
     }

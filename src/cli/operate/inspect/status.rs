@@ -20,7 +20,7 @@ use super::roles::shares;
 use super::roles::{both_active, direction};
 use crate::exit;
 use crate::operate::arguments::StatusArgs;
-use crate::operate::connection::findings::request_report;
+use crate::operate::connection::findings::{missing_role, request_report};
 use crate::operate::connection::members::gather;
 use crate::operate::connection::server::{OperateError, ServerArgs};
 use crate::operate::output::console::print;
@@ -129,12 +129,16 @@ async fn verdicts_of_process(
 /// The report of one process, completed with the facts that only other processes have.
 async fn report_of(args: &StatusArgs, listener: &ServerArgs) -> Result<Report, OperateError> {
     let request = Depth::Lag.request(args.mirror.as_deref(), STATUS_TIMEOUT);
-    let (report, gathered) = tokio::join!(
+    let (report, gathered, missing_role) = tokio::join!(
         request_report(listener, &request, listener.timeout),
-        tokio::time::timeout(STATUS_TIMEOUT, gather(listener, None))
+        tokio::time::timeout(STATUS_TIMEOUT, gather(listener, None)),
+        missing_role(listener)
     );
     let mut report = report?;
     let verdicts = &mut report.mirrors;
+    if let Some(verdict) = verdicts.iter_mut().max_by_key(|verdict| verdict.leads()) {
+        verdict.findings.extend(missing_role);
+    }
 
     let leading = verdicts.iter_mut().filter(|verdict| verdict.leads());
     join_all(leading.map(|verdict| commit_age::add(verdict, listener))).await;
