@@ -409,7 +409,7 @@ fn errors_only() -> Log {
     Log {
         level: "error".to_owned(),
         format: LogFormat::Text,
-        hide_records: false,
+        hide_records: true,
     }
 }
 

@@ -279,7 +279,7 @@ fn read_log(section: &Section<'_>) -> Log {
 
     let choices = [("\"text\"", LogFormat::Text), ("\"json\"", LogFormat::Json)];
     let format = section.choice("format", LogFormat::Text, &choices);
-    let hide_records = section.flag("hide_records", false);
+    let hide_records = section.flag("hide_records", true);
 
     Log {
         level: level.text,

@@ -23,7 +23,6 @@ use truemirror_domain::failback::polls::{Applied, Poll};
 
 use super::access::BearerToken;
 use super::history::History;
-use super::redaction::redact_json;
 use super::shared_report::SharedReport;
 use super::sources::{Readiness, Sources};
 use super::{page, peers, status_json};
@@ -176,7 +175,7 @@ impl Endpoint {
         self.json(headers, encode).await
     }
 
-    /// Responds with JSON, without the data of records. Compresses it for clients that accept gzip,
+    /// Responds with JSON. Compresses it for clients that accept gzip,
     /// as browsers do, because the JSON of 5,000 partitions takes megabytes.
     async fn json<F>(&self, headers: &HeaderMap, work: F) -> Response<Full<Bytes>>
     where
@@ -184,7 +183,7 @@ impl Endpoint {
     {
         let is_gzip = accepts_gzip(headers);
         let work = move || {
-            let bytes = redact_json(str::from_utf8(&work()?)?)?.into_bytes();
+            let bytes = work()?;
             if !is_gzip {
                 return Ok(bytes);
             }

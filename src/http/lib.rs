@@ -8,7 +8,6 @@ mod endpoint;
 mod history;
 mod page;
 mod peers;
-mod redaction;
 mod shared_report;
 mod sources;
 mod status_json;

@@ -1,10 +1,13 @@
-//! Formats Kafka records for log lines and error messages, and compares two records field by field.
-//! The setting `log.hide_records` hides keys and values in this output. The HTTP endpoint always
-//! removes them, so `http/redaction.rs` depends on this format.
+//! Describes Kafka records in messages, and compares two records field by field.
+//!
+//! [`describe`] shows no key or value, so its text may go anywhere. That of [`quote`] has record
+//! data, and goes only to the terminal of a caller who can read the topic, or to [`log_records`].
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use tracing::warn;
+use truemirror_domain::types::TopicPartition;
 use truemirror_wire::records::Record;
 
 /// The number of characters to show of a key or value that is text.
@@ -13,34 +16,45 @@ const SHOWN_CHARS: usize = 40;
 /// The number of bytes to show of a key or value that is not text.
 const SHOWN_BYTES: usize = 8;
 
-/// The setting `log.hide_records`. The whole process has one switch, because many error messages
-/// and log lines describe records.
-static HIDE_RECORDS: AtomicBool = AtomicBool::new(false);
+/// The setting `log.hide_records`. Like the log itself, it belongs to the whole process.
+static HIDE_RECORDS: AtomicBool = AtomicBool::new(true);
 
-/// Hides keys and values in all later texts of [`describe`], or shows them again.
 pub fn hide_records(hide: bool) {
     HIDE_RECORDS.store(hide, Ordering::Relaxed);
 }
 
-/// Describes a record for people: key, value, timestamp in milliseconds, number of headers.
+/// Logs what both clusters have at an offset at which they differ, if `log.hide_records` is false.
+pub fn log_records(
+    name: &TopicPartition,
+    offset: i64,
+    source: Option<&str>,
+    destination: Option<&str>,
+) {
+    if !HIDE_RECORDS.load(Ordering::Relaxed) {
+        let TopicPartition { topic, partition } = name;
+        warn!(%topic, partition, offset, source, destination, "records that differ");
+    }
+}
+
+/// The sizes of the key and the value, the timestamp in milliseconds, and the number of headers.
 pub fn describe(record: &Record) -> String {
+    in_words(record, hidden)
+}
+
+/// Like [`describe`], but with the beginnings of the key and the value.
+pub fn quote(record: &Record) -> String {
+    in_words(record, quote_part)
+}
+
+fn in_words(record: &Record, part: fn(Option<&Bytes>) -> String) -> String {
     format!(
         "key {}, value {}, timestamp {}, {} header{}",
-        describe_part(record.key.as_ref()),
-        describe_part(record.value.as_ref()),
+        part(record.key.as_ref()),
+        part(record.value.as_ref()),
         record.timestamp,
         record.headers.len(),
         if record.headers.len() == 1 { "" } else { "s" },
     )
-}
-
-/// Describes a key or a value for people.
-pub fn describe_part(bytes: Option<&Bytes>) -> String {
-    if HIDE_RECORDS.load(Ordering::Relaxed) {
-        hidden(bytes)
-    } else {
-        content(bytes)
-    }
 }
 
 /// Shows only the length. A checksum would let a reader confirm a guessed key.
@@ -53,7 +67,7 @@ fn hidden(bytes: Option<&Bytes>) -> String {
 
 /// Shows printable text in quotes, and the first bytes of anything else. Adds the length and the
 /// CRC-32C, except to a text that is shown whole.
-fn content(bytes: Option<&Bytes>) -> String {
+pub fn quote_part(bytes: Option<&Bytes>) -> String {
     let Some(bytes) = bytes else {
         return "null".to_owned();
     };
@@ -157,7 +171,7 @@ mod tests {
                 r#"value "üüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüüü"... (82 bytes, CRC "#,
             ),
         ] {
-            let found = describe(&record(key, value));
+            let found = quote(&record(key, value));
             assert!(found.contains(message), "{found}");
             assert!(found.ends_with(", timestamp 1000, 0 headers"), "{found}");
         }

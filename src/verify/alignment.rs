@@ -161,7 +161,10 @@ pub async fn align(request: Request, bounds: Result<Bounds, EndsError>) -> Align
 
     let failure = match request.compare(bounds).await {
         Ok(equal_logs) => return Alignment::Equal(equal_logs),
-        Err(AlignError::Records(mismatch)) => mismatch.failure(),
+        Err(AlignError::Records(mismatch)) => {
+            mismatch.log(request.sides.partition());
+            mismatch.failure()
+        }
         Err(AlignError::Differs(failure)) => failure,
         Err(AlignError::InUse { offset, reason }) => return Alignment::InUse { offset, reason },
         Err(Unreadable(message)) => return Alignment::Unavailable(message),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
-use truemirror_kafka::record_format::describe;
+use truemirror_kafka::record_format::quote;
 use truemirror_kafka::records::isolation::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use truemirror_kafka::records::reader::ReadError;
 
@@ -390,7 +390,7 @@ impl PartitionCheck {
         let nothing = "nothing, and no later record of the key".to_owned();
         let message = batch
             .as_ref()
-            .and_then(|batch| batch.records.first().map(describe));
+            .and_then(|batch| batch.records.first().map(quote));
         let producer_id = batch.as_ref().map(|batch| batch.producer_id);
         Ok(Some(match lacks {
             Side::Destination => Difference {
@@ -432,7 +432,7 @@ impl PartitionCheck {
                         ahead.end
                     ),
                     source: Some(format!("nothing, it ends at {}", ahead.start)),
-                    destination: Some(describe(record)),
+                    destination: Some(quote(record)),
                     destination_producer_id: Some(batch.producer_id),
                     only_at_destination: true,
                 }));

@@ -3,7 +3,7 @@
 //! range.
 
 use truemirror_domain::side::Side;
-use truemirror_kafka::record_format::describe;
+use truemirror_kafka::record_format::quote;
 use truemirror_kafka::records::isolation::IsolationLevel::{self, ReadCommitted};
 
 use super::Progress;
@@ -159,7 +159,7 @@ impl<'s> Pass<'s> {
     /// Describes for an operator what one log has at the current position.
     async fn describe(&self, side: Side, entry: Entry<'_>) -> Result<String, Unread> {
         let here = match (entry.record, entry.batch.and_then(|batch| batch.aborts)) {
-            (Some(record), _) => return Ok(describe(record)),
+            (Some(record), _) => return Ok(quote(record)),
             (None, Some(_)) => "a control record, which no consumer gets",
             (None, None) => "nothing",
         };

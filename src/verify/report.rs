@@ -21,9 +21,9 @@ pub struct Difference {
     pub offset: Option<i64>,
     /// The difference, as text.
     pub reason: String,
-    /// The source's content at this offset, as text.
+    /// The source's content at this offset. It quotes record data, so it must not go into a reason.
     pub source: Option<String>,
-    /// The destination's content at this offset, as text.
+    /// Likewise for the destination.
     pub destination: Option<String>,
     /// The producer of the destination's batch, if there is a batch.
     pub destination_producer_id: Option<ProducerId>,

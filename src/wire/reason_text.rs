@@ -5,8 +5,10 @@
 //! `[truncating] [destination-ahead] ...`. The facts, the remedy for a divergence and the blocker of
 //! the repair follow. Fixed phrases introduce the last two, and operators never see those phrases.
 
-use std::sync::Arc;
+use std::borrow::Cow;
+use std::sync::{Arc, LazyLock};
 
+use regex::Regex;
 use truemirror_domain::old_records;
 use truemirror_domain::reasons::{BlockedRepair, Code, DivergenceRemedy, Label, Reason};
 use truemirror_domain::state_topic::values::Divergence;
@@ -90,8 +92,20 @@ pub(crate) fn decode_failure(text: &str, divergence: Option<Divergence>) -> Reas
     old_records::without_advice_to_delete(decode_message(label, text), divergence)
 }
 
+/// Up to version 0.7.0, a reason quoted the keys and values of records, as text or in hexadecimal,
+/// and with a checksum that would confirm a guess. The stored text can end in the middle of them.
+pub(crate) fn without_record_data(text: &str) -> Cow<'_, str> {
+    #[expect(clippy::expect_used, reason = "the pattern is a constant")]
+    static QUOTED: LazyLock<Regex> = LazyLock::new(|| {
+        let data = r#"("([^"\\]|\\.?)*"?|0x[0-9a-f]*)(\.\.\.)?( \([0-9][^)]*\)?)?"#;
+        Regex::new(&format!("(?<label>(has|:) key |, value ){data}")).expect("a valid pattern")
+    });
+    QUOTED.replace_all(text, "${label}hidden")
+}
+
 fn decode_message(label: Option<Label>, message: &str) -> Reason {
-    let (message, blocker) = split_blocker(label.as_ref(), message);
+    let message = without_record_data(message);
+    let (message, blocker) = split_blocker(label.as_ref(), &message);
     let (facts, remedy) = split_remedy(message);
     Reason {
         label,
@@ -124,7 +138,7 @@ fn label_of(name: &str) -> Label {
     }
 }
 
-/// The facts can quote a Kafka record that contains the phrase of a blocker. So only the codes of a
+/// The facts can quote a name that contains the phrase of a blocker. So only the codes of a
 /// blocked repair have one, and the last phrase counts.
 fn split_blocker<'m>(label: Option<&Label>, message: &'m str) -> (&'m str, Option<BlockedRepair>) {
     let (phrase, blocked): (_, fn(String) -> _) = match label {
@@ -177,6 +191,36 @@ mod tests {
         };
         let divergence = diverged_at(offset);
         present.reason(decode_failure(text, divergence), divergence)
+    }
+
+    #[test]
+    fn keys_and_values_are_removed_from_a_reason_of_an_older_version() {
+        let facts = |text: &str| decode_failure(text, diverged_at(1)).facts;
+        for data in [
+            r#""""#,
+            r#""größe""#,
+            r#""a \"key \", value \"b\\""#,
+            r#""0123"... (41 bytes, CRC 0a1b2c3d)"#,
+            "0x00ff10 (3 bytes, CRC 0a1b2c3d)",
+            "0x74776f0a6c696e65... (9 bytes, CRC 0a1b2c3d)",
+        ] {
+            let text = format!(
+                "source has key {data}, value {data}, timestamp 1; source: key null, value {data}"
+            );
+            assert_eq!(
+                facts(&text),
+                "source has key hidden, value hidden, timestamp 1; source: key null, value hidden"
+            );
+        }
+
+        for truncated in [r#""secr"#, r#""secr\"#, "0x74", "0x74 (1 bytes, CRC 0a1b"] {
+            assert_eq!(
+                facts(&format!("it has key {truncated}")),
+                "it has key hidden"
+            );
+        }
+        let without_data = r#"it has key hidden (5 bytes), value null; Invalid value "x""#;
+        assert_eq!(facts(without_data), without_data);
     }
 
     #[test]

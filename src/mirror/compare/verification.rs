@@ -11,6 +11,7 @@ use tracing::{debug, warn};
 use truemirror_domain::partition::Cause;
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::records::verification::Allowance;
+use truemirror_kafka::record_format::log_records;
 use truemirror_verify::{LogRange, Outcome, PartitionReport, Sample, VerifyOptions};
 
 use crate::context::Context;
@@ -215,14 +216,17 @@ fn evaluate(
         );
     }
 
+    log_records(
+        &name,
+        offset,
+        difference.source.as_deref(),
+        difference.destination.as_deref(),
+    );
     let reason = Reason::new(
         Code::VerificationFailed,
         format!(
-            "the copy is not equal to the source at offset {offset}: {}; source: {}; \
-             destination: {}",
-            difference.reason,
-            difference.source.as_deref().unwrap_or("unknown"),
-            difference.destination.as_deref().unwrap_or("unknown")
+            "the copy is not equal to the source at offset {offset}: {}",
+            difference.reason
         ),
     )
     .with_remedy(format!(

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use truemirror_domain::replay::keys::NewerKeys;
-use truemirror_kafka::record_format::describe_part;
+use truemirror_kafka::record_format::quote_part;
 use truemirror_kafka::records::isolation::IsolationLevel::ReadCommitted;
 use truemirror_wire::records::Record;
 
@@ -288,7 +288,7 @@ impl PartitionReplay<'_, '_> {
             .keys
             .raced()
             .map(|(key, offset)| ConcurrentlyWrittenKey {
-                key: describe_part(Some(&Bytes::copy_from_slice(key))),
+                key: quote_part(Some(&Bytes::copy_from_slice(key))),
                 partition: self.index,
                 offset,
             });

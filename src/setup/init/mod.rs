@@ -33,7 +33,6 @@ use std::sync::Arc;
 use truemirror_config::{Config, ConfigErrors};
 use truemirror_domain::address::BadAddress;
 use truemirror_host::boxed;
-use truemirror_kafka::record_format::hide_records;
 use truemirror_preflight::check::unreadable_for_service;
 use truemirror_terminal::output::counted;
 use truemirror_terminal::stdin::StdinError;
@@ -176,9 +175,6 @@ pub async fn init(args: &InitArgs) -> Result<Option<Config>, InitError> {
     files.remove_unused(&text).map_err(refused)?;
     files.write_config(&text, exists).map_err(refused)?;
 
-    // Apply `log.hide_records` now, because the comparison of existing copies and the check can
-    // quote records in their output.
-    hide_records(config.log.hide_records);
     report_mirrors(path, &config, &drafts, &destination).await?;
     if let Some(from) = args.from.first() {
         let login_file = request.logins.as_ref().map_or(from, |(file, _)| file);

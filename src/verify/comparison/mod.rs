@@ -12,8 +12,8 @@ use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::partition::Hidden;
 use truemirror_domain::records::align::{AlignFailure, CommonRecords};
 use truemirror_domain::side::{BySide, Side};
-use truemirror_domain::types::{LeaderEpoch, ProducerId};
-use truemirror_kafka::record_format::describe;
+use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicPartition};
+use truemirror_kafka::record_format::{describe, log_records, quote};
 use truemirror_kafka::records::reader::VisibleBatch;
 use truemirror_wire::fillers::is_filler;
 use truemirror_wire::records::Record;
@@ -137,6 +137,22 @@ pub(super) struct DivergingRecords {
 impl DivergingRecords {
     pub(super) fn is_one_sided(&self) -> bool {
         self.records.source.is_none() || self.records.destination.is_none()
+    }
+
+    pub(super) fn log(&self, partition: &TopicPartition) {
+        let BySide {
+            source,
+            destination,
+        } = self
+            .records
+            .as_ref()
+            .map(|record| record.as_ref().map(quote));
+        log_records(
+            partition,
+            self.offset,
+            source.as_deref(),
+            destination.as_deref(),
+        );
     }
 
     pub(super) fn failure(&self) -> AlignFailure {

@@ -26,8 +26,7 @@ fn audit_trail(daemon: &Daemon) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_shows_commands_role_changes_and_divergence_repairs_but_no_record_contents() {
-    const SETTINGS: &str =
-        "[mirror.policy]\non_divergence = \"recreate\"\n[log]\nhide_records = true";
+    const SETTINGS: &str = "[mirror.policy]\non_divergence = \"recreate\"";
     let (source, destination) = shared_pair().await;
     let topic = unique("story");
     source.create_topic(&topic, 1, 1, &[]).await;

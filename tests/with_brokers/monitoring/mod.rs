@@ -4,4 +4,5 @@ mod gauges;
 mod log;
 mod metrics_and_load;
 mod prometheus;
+mod record_data;
 mod status_page;

@@ -56,7 +56,7 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     let page = shows(
         &mut daemon,
         "1 of 2 partitions are mirroring; 1 FAILED",
-        "key hidden, value hidden",
+        "key hidden (3 bytes), value hidden (5 bytes)",
     )
     .await;
     assert!(!page.contains("img src"), "{page}");

@@ -13,7 +13,7 @@ use crate::support::status::{partition, wait_failed, wait_mirrored};
 use crate::support::steps::{arrives, end, produce};
 
 /// Changes a letter of a record, and the checksum of its batch.
-fn alter(mut batches: &mut [u8], text: &[u8]) {
+pub(crate) fn alter(mut batches: &mut [u8], text: &[u8]) {
     // Skip the batches before it.
     let mut at = position(batches, text).unwrap();
     let end_of = |batch: &[u8]| 12 + u32::from_be_bytes(batch[8..12].try_into().unwrap()) as usize;

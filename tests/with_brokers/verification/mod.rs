@@ -1,4 +1,4 @@
 //! Tests the comparison of a copy with its source, by `truemirror verify` and in the background.
 
-mod background;
+pub(crate) mod background;
 mod command;

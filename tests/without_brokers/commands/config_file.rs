@@ -10,8 +10,6 @@ use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::fill::Method;
 use truemirror_domain::records::align::OnGap;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
-use truemirror_kafka::record_format::{describe, hide_records};
-use truemirror_wire::records::Record;
 
 const GOOD: &str = r#"
 [destination]
@@ -128,7 +126,7 @@ fn the_minimal_config_gets_the_expected_defaults() {
         (config.log.level.as_str(), config.log.format),
         ("info", LogFormat::Text)
     );
-    assert!(!config.log.hide_records);
+    assert!(config.log.hide_records);
     let mirror = &config.mirrors[0];
     assert_eq!(mirror.topics.replication_factor, -1);
     assert_eq!(mirror.fetch.max_bytes, 4 << 20);
@@ -222,25 +220,6 @@ fn the_fill_method_is_parsed_and_joining_as_a_broker_requires_its_config_table()
         let found = faults(&text(keys)).join("\n");
         assert!(found.contains(wanted), "{keys}: {found}");
     }
-}
-
-#[test]
-fn hide_records_shows_only_the_lengths_of_keys_and_values() {
-    let text = with("[[mirror]]", "[log]\nhide_records = true\n\n[[mirror]]");
-    let record = Record {
-        offset: 7,
-        timestamp: 5,
-        key: Some("alice".into()),
-        value: Some("secret".into()),
-        headers: Vec::new(),
-    };
-    assert!(describe(&record).contains("alice"));
-    hide_records(Config::parse("f", &text, None).unwrap().log.hide_records);
-    assert_eq!(
-        describe(&record),
-        "key hidden (5 bytes), value hidden (6 bytes), timestamp 5, 0 headers"
-    );
-    hide_records(false);
 }
 
 #[test]

@@ -3,5 +3,4 @@
 mod alerts;
 mod board;
 mod pair_page;
-mod record_data;
 mod status_page;

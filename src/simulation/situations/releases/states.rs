@@ -131,8 +131,9 @@ fn state_records(cluster: &Kafka) -> Vec<Record> {
     partitions.flat_map(|one| one.log.committed()).collect()
 }
 
-/// True for a failure that was stored without a code. It is written again with its facts and a code.
-fn has_gained_code(decoded: &StateRecord, stored: &Record) -> bool {
+/// True for a failure that was stored without a code, or with record data. It is written again with
+/// its other facts and a code.
+fn is_rewritten(decoded: &StateRecord, stored: &Record) -> bool {
     let Some(StateValue::Partition(PartitionValue {
         reason: Some(reason),
         ..
@@ -142,11 +143,15 @@ fn has_gained_code(decoded: &StateRecord, stored: &Record) -> bool {
     };
 
     let stored = String::from_utf8_lossy(stored.value.as_ref().unwrap());
-    assert!(stored.contains(&reason.facts), "{reason} in {stored}");
+    let mut around_data = reason.facts.split("hidden");
+    assert!(
+        around_data.all(|facts| stored.contains(facts)),
+        "{reason} in {stored}"
+    );
     let code = reason
         .code_name()
         .unwrap_or_else(|| panic!("{reason} has no code"));
-    !stored.contains(&format!("[{code}] "))
+    !stored.contains(&format!("[{code}] ")) || !stored.contains(&reason.facts)
 }
 
 /// The reader of the state topic skips a record that it does not know, and the decoder skips a
@@ -164,7 +169,7 @@ pub(super) async fn every_state_record_is_known(stage: &Stage, release: Release)
             let (key, value) = state_record::encode(&decoded).unwrap();
             assert_eq!(Some(&key), record.key.as_ref(), "{decoded:?}");
 
-            if has_gained_code(&decoded, &record) {
+            if is_rewritten(&decoded, &record) {
                 let again = state_record::decode(Some(&key), value.as_ref());
                 assert_eq!(again.unwrap(), decoded);
             } else {
