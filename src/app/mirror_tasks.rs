@@ -405,6 +405,7 @@ impl MirrorBuilder<'_> {
             // The job runs even if no setting asks for a fence, to remove the ACLs that an earlier
             // configuration has created.
             fences::run(Arc::clone(&fences)),
+            acls::run(context.clone(), mirror.acls.filter.clone(), fences),
             view.write_fence.clone().run(),
             source_watch::run(context.clone(), view.lister.selector.clone()),
         ]);
@@ -416,10 +417,6 @@ impl MirrorBuilder<'_> {
                 selector,
                 mirror.topics.start,
             ));
-        }
-        if !mirror.acls.filter.is_empty() {
-            let filter = mirror.acls.filter.clone();
-            jobs.push(acls::run(context.clone(), filter, fences));
         }
         if mirror.quotas.sync {
             let client_id = self.config.destination.connection.client_id.as_str();
@@ -456,6 +453,7 @@ impl MirrorBuilder<'_> {
             earlier: self.earlier_filters.clone(),
             on_unselected: mirror.topics.on_unselected,
             settings: Settings::of(mirror, self.config.destination.connection.request_timeout),
+            public_topics: mirror.acls.public_topics.clone(),
             state_topic: self.config.state.topic.as_str().into(),
             fingerprint: mirror.fingerprint(),
             compared: self.clusters_differ.clone(),

@@ -98,6 +98,10 @@ impl AclFilter {
 }
 
 impl Selection for AclFilter {
+    fn syncs_nothing(&self) -> bool {
+        self.is_empty()
+    }
+
     fn inclusion(&self, rule: &AclRule) -> Inclusion {
         let is_read_only =
             read_only::topic_of(rule).is_some_and(|topic| self.mirrored.matches(topic));

@@ -73,6 +73,7 @@ impl Checksum {
         self.add("start", start);
         self.add("standby_readers", mirror.policy.standby_readers.texts());
         self.add("ignore_principals", mirror.acls.ignore_principals.texts());
+        self.add("public_topics", mirror.acls.public_topics.texts());
     }
 
     fn add_numbers(&mut self, mirror: &Mirror) {

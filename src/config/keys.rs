@@ -455,6 +455,7 @@ fn read_acls(section: &Section<'_>, mirrored: &TopicFilter, groups: &Groups) -> 
     Acls {
         filter,
         ignore_principals,
+        public_topics: read_patterns(section, "public_topics", &[]),
     }
 }
 

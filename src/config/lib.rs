@@ -264,7 +264,7 @@ pub struct Log {
     pub level: String,
     /// Text or JSON.
     pub format: LogFormat,
-    /// Hides keys and values of records in logs, error messages and the output of commands.
+    /// If false, the log shows the keys and values of records that differ.
     pub hide_records: bool,
 }
 
@@ -408,6 +408,8 @@ pub struct Acls {
     pub filter: AclFilter,
     /// The principals whose permissions are not compared between the clusters.
     pub ignore_principals: NamePatterns,
+    /// The source topics whose copies may be easier to read than they are.
+    pub public_topics: NamePatterns,
 }
 
 /// `[mirror.quotas]`

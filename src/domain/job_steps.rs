@@ -63,7 +63,7 @@ pub fn acl_step(facts: AclFacts<'_>) -> AclChanges {
 
     // A copy outside of the scope stays, because somebody may depend on it. Its state record stays
     // too, so that `plan` can list it.
-    changes.remove.retain(|rule| scope.governs(rule));
+    changes.remove.retain(|rule| scope.may_remove(rule));
     Restriction::new(active_topics, scope).restrict(&mut changes);
     changes
 }

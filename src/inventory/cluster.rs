@@ -13,13 +13,15 @@ use tokio::time::{Instant, timeout};
 use truemirror_config::Scope;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::authorizer::{Acls, Decision, Settings};
+use truemirror_domain::access::privacy::{AccessControl, AccessFacts};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::seen::{Readings, Seen, Unread};
+use truemirror_domain::topics::rescue::rescue_topic;
 use truemirror_domain::types::TopicPartition;
 use truemirror_host::wall_clock_ms;
 use truemirror_kafka::admin::broker_settings::broker_settings;
 use truemirror_kafka::admin::default_access::{AccessProbe, DefaultAccess};
-use truemirror_kafka::admin::permissions::{Visibility, visibility};
+use truemirror_kafka::admin::permissions::{READ, Visibility, WRITE, allowed, missing, visibility};
 use truemirror_kafka::admin::{Configs, describe_some_configs};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::consumer_groups::listing::hidden_scopes;
@@ -237,8 +239,40 @@ impl ClusterReader<'_> {
     }
 
     /// All ACLs; `None` without an authorizer. `Unread::Blocked` if truemirror may not list them.
-    pub(crate) async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, Unread> {
+    pub async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, Unread> {
         self.in_time(read_acls(self.cluster)).await?
+    }
+
+    /// Completes the result of [`Self::acls`] with the cluster's default for a topic without ACLs.
+    pub async fn access_control(
+        &self,
+        acls: Result<Option<&BTreeSet<AclRule>>, &Unread>,
+        state_topic: &str,
+    ) -> Result<AccessControl, Unread> {
+        let mut is_closed = false;
+        if let Ok(Some(rules)) = acls {
+            is_closed = self.default_access(&Acls::new(rules)).await? == DefaultAccess::Closed;
+        }
+
+        let tools = self.cluster.tools();
+        AccessControl::new(AccessFacts {
+            acls,
+            has_iam: tools.has_iam(),
+            is_closed,
+            state_topic,
+            principal: tools.own_principal().as_deref(),
+        })
+    }
+
+    /// Whether truemirror may write to and read a new rescue topic.
+    pub async fn may_rescue(&self) -> Result<bool, Unread> {
+        const SUBJECT: &str = "truemirror's permissions on rescue topics";
+
+        let example = [rescue_topic("example", 0)];
+        let connection = self.read(SUBJECT, self.cluster.any(Lane::Control)).await?;
+        let reading = allowed(&connection, &example, self.request_timeout());
+        let mut operations = self.read(SUBJECT, reading).await?.into_values();
+        Ok(operations.all(|bits| missing(bits, &[WRITE, READ]).is_empty()))
     }
 
     /// Returns, for each producer that has written to these partitions within the last hour, its

@@ -9,7 +9,7 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::takeover::Tiering;
 use truemirror_domain::topics::desired::{Values, held_configs};
 use truemirror_domain::topics::replication::BROKER_DEFAULT;
-use truemirror_domain::topics::rescue::rescue_prefix;
+use truemirror_domain::topics::rescue::RESCUE_PREFIX;
 use truemirror_kafka::admin::negotiation::{KnownBatchLimit, Negotiator};
 use truemirror_kafka::admin::new_topics::NewCopy;
 use truemirror_kafka::admin::replication::choose_replication_factor;
@@ -179,7 +179,7 @@ async fn blocker_from_broker_configs(
     } else {
         *replication.acceptable(brokers.count).start()
     };
-    Ok(brokers.blocker(subject.name, factor))
+    Ok(brokers.blocker(factor))
 }
 
 /// The configs of one destination broker; empty without the permission to read them.
@@ -212,7 +212,7 @@ struct Brokers {
 }
 
 impl Brokers {
-    fn blocker(&self, topic: &Arc<str>, replication_factor: i16) -> Option<RepairBlocker> {
+    fn blocker(&self, replication_factor: i16) -> Option<RepairBlocker> {
         let replicas = self.replicas_of_new_topic(replication_factor);
         if replicas > self.count {
             return Some(RepairBlocker::Refused(format!(
@@ -228,7 +228,7 @@ impl Brokers {
         has_policy.then(|| RepairBlocker::MissingPermission {
             side: Side::Destination,
             operations: vec!["Create"],
-            resource: Resource::TopicPrefix(rescue_prefix(topic)),
+            resource: Resource::TopicPrefix(RESCUE_PREFIX.to_owned()),
             purpose: "validate the new topic against the destination's \
                       create.topic.policy.class.name",
         })
@@ -278,7 +278,7 @@ mod tests {
                 replicas_of_old_topic,
             };
 
-            let outcome = match brokers.blocker(&"orders".into(), replication_factor) {
+            let outcome = match brokers.blocker(replication_factor) {
                 None => "allowed",
                 Some(RepairBlocker::Refused(_)) => "too few brokers",
                 Some(RepairBlocker::MissingPermission { .. }) => "needs Create",

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::topics::configs::to_be_held;
-use truemirror_domain::topics::rescue::rescue_prefix;
+use truemirror_domain::topics::rescue::RESCUE_PREFIX;
 use truemirror_kafka::admin::permissions::{
     DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed, missing,
 };
@@ -102,7 +102,7 @@ impl Subject<'_> {
             (!operations.is_empty()).then(|| RepairBlocker::MissingPermission {
                 side: Side::Destination,
                 operations,
-                resource: Resource::TopicPrefix(rescue_prefix(self.name)),
+                resource: Resource::TopicPrefix(RESCUE_PREFIX.to_owned()),
                 purpose: TO_RESCUE,
             }),
         )

@@ -82,7 +82,7 @@ const NOTES: [(&str, &str); 4] = [
         "# An existing topic is reused if the source has all of its records, as after a switch. \
          \"recreate\" DELETES any other topic\n\
          # and mirrors it from scratch. Records that exist only on this cluster are first saved to \
-         a topic NAME.diverged.TIME.\n\
+         a topic __truemirror_rescue.NAME.TIME.\n\
          # truemirror plan shows which topics are reused. \"truncate\" removes only these records \
          (docs/reference/divergence.md).",
     ),

@@ -13,7 +13,7 @@ spec:
     type: simple
     acls:
       - resource: {type: cluster}
-        operations: [Alter, DescribeConfigs]
+        operations: [Alter, Describe, DescribeConfigs]
       - resource: {type: group, name: "*"}
         operations: [AlterConfigs, Delete, DescribeConfigs, Read]
       - resource: {type: topic, name: "__mirror_state"}

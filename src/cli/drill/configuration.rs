@@ -72,6 +72,7 @@ pub(super) fn reset_settings_of_real_topics(config: &mut Config) {
         mirror.topics.start = Start::Earliest;
         mirror.topics.join_exclude = NamePatterns::default();
         mirror.acls.ignore_principals = NamePatterns::default();
+        mirror.acls.public_topics = NamePatterns::default();
         mirror.policy.fence_standby = false;
         mirror.policy.shared_address = false;
         mirror.policy.keep_deleted = None;

@@ -140,6 +140,15 @@ impl AclRule {
         self.pattern_type == PatternType::Literal && &*self.resource_name != "*"
     }
 
+    /// The same ACL for exactly this topic.
+    pub(crate) fn literal(&self, topic: &Arc<str>) -> Self {
+        Self {
+            resource_name: Arc::clone(topic),
+            pattern_type: PatternType::Literal,
+            ..self.clone()
+        }
+    }
+
     /// Those of `topics` that the ACL applies to.
     pub fn covered_topics<'t>(
         &self,
@@ -226,6 +235,12 @@ impl AclChanges {
             remove,
             forget,
         }
+    }
+
+    /// Neither creates nor records these ACLs.
+    pub fn withhold(&mut self, rules: &BTreeSet<AclRule>) {
+        self.create.retain(|rule| !rules.contains(rule));
+        self.own.retain(|rule| !rules.contains(rule));
     }
 
     /// True if there is nothing to do.

@@ -163,15 +163,25 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// A cluster without an authorizer allows everything.
-    pub fn absent() -> Self {
+    /// A cluster without superusers. Unless it `is_closed`, it allows a resource without ACLs.
+    pub fn new<'r>(rules: impl IntoIterator<Item = &'r AclRule>, is_closed: bool) -> Self {
+        let without_acl = if is_closed {
+            Decision::Denied
+        } else {
+            Decision::Allowed
+        };
         Self {
-            acls: Acls::default(),
+            acls: Acls::new(rules),
             settings: Settings {
-                without_acl: Decision::Allowed,
+                without_acl,
                 super_users: Some(BTreeSet::new()),
             },
         }
+    }
+
+    /// A cluster without an authorizer allows everything.
+    pub fn absent() -> Self {
+        Self::new([], false)
     }
 
     pub fn permissions(

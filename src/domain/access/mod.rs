@@ -7,4 +7,5 @@ pub mod deletions;
 pub mod first_acls;
 pub mod hosts;
 pub mod own_principals;
+pub mod privacy;
 pub mod quotas;

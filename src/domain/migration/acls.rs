@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use crate::access::acls::{AclChanges, AclRule, Operation, Permission, ResourceType};
 use crate::access::authorizer::EVERYBODY;
+use crate::access::privacy::hides_topics;
 use crate::side::{BySide, Side};
 use crate::sync_scope::{Scope, allows_use, topic_grants};
 
@@ -123,6 +124,8 @@ impl<'r> Restriction<'r> {
         match self.users(rule) {
             Users::Staying => true,
             Users::Moved => false,
+            // The topic is active on the source, so a denial there holds for its copy.
+            Users::Both if hides_topics(rule) && names_one_topic(rule) => true,
             Users::Both => {
                 !self.scope.copied.contains(rule) && rule.permission == Permission::Allow
             }
@@ -165,7 +168,7 @@ impl<'r> Restriction<'r> {
         let denials = wanted
             .difference(destination)
             .filter(|rule| rule.permission == Permission::Deny && !scope.copied.contains(rule))
-            .filter(|rule| is_ambiguous(rule));
+            .filter(|rule| is_ambiguous(rule) && !self.may_create(rule));
 
         Withheld {
             removals: removed.cloned().collect(),
@@ -285,7 +288,9 @@ mod tests {
         let denied = |acls: &str| format!("!{}", acls.replace(", ", ", !"));
         let (changes, withheld) = after_first_wave(&denied(&all()), "", "");
 
-        assert_eq!(changes.create, rules(&denied(BANK)));
+        // `shop-orders` has not moved, so its copy must be as private as it is.
+        let created = format!("{BANK}, admin All shop-orders");
+        assert_eq!(changes.create, rules(&denied(&created)));
         assert_eq!(
             BTreeSet::from_iter(withheld.denials),
             rules(&denied(&format!("shop All ord+, {SHARED}")))

@@ -59,9 +59,3 @@ pub fn was_switched(
     let is_first_turn = record.is_none_or(|record| record.turn <= 1);
     last_switch.has(topic) && is_first_turn && !has_failover_note
 }
-
-/// True if `rescue_topic` was created after a transaction in a replay journal of 0.4.0, which names
-/// only the newest rescue topic of its time. The names of one topic differ in their timestamps.
-pub fn is_later_rescue_topic(rescue_topic: &str, newest_at_transaction: &str) -> bool {
-    newest_at_transaction < rescue_topic
-}

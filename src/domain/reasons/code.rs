@@ -116,6 +116,7 @@ codes! {
     AclsKept = "acls-kept",
     AclsNarrowed = "acls-narrowed",
     AccessRevoked = "access-revoked",
+    CopyExposed = "copy-exposed",
     FinishRuns = "finish-runs",
     NotWritable = "not-writable",
     OlderVersion = "older-version",

@@ -334,6 +334,7 @@ impl Code {
                 ..usual
             },
             Self::GroupOnStandby | Self::OffsetsPending => Rules {
+                on_page: OnPage::BlockedFill,
                 stalls_switch: true,
                 is_awaited_by_switch: true,
                 offsets_differ: true,
@@ -411,6 +412,11 @@ impl Code {
             Self::AccessRevoked => Rules {
                 in_finish: InFinish::Omitted,
                 in_failover: InFailover::Warns,
+                ..usual
+            },
+            Self::CopyExposed => Rules {
+                in_check: InCheck::FailsOnBlocker,
+                is_logged: true,
                 ..usual
             },
             Self::AclsKept | Self::AclsNarrowed => Rules {

@@ -3,13 +3,17 @@
 //!
 //! A *wide* ACL has a prefix or `*` as its resource name. *Other topics* are the topics of the
 //! destination that the mirror does not mirror.
+//!
+//! Whatever `mirror.acls.include` says, the scope has the *protective* ACLs: the denials that hide a
+//! mirrored topic, and the copies of its other ACLs, which must end when their originals do.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::access::acls::{AclRule, Operation, PatternType, Permission, ResourceType};
 use crate::access::authorizer::{ANY_ENDING, Acls, EVERYBODY, allows};
-use crate::access::own_principals::own_principals;
+use crate::access::own_principals::{own_principals, possibly_own};
+use crate::access::privacy::{hides_topics, hits_truemirror};
 use crate::access::quotas::QuotaEntity;
 use crate::side::BySide;
 use crate::topics::desired::may_be_mirrored;
@@ -28,6 +32,8 @@ pub enum Inclusion {
 /// The part of a mirror's configuration that its scope depends on. Topics have their names on the
 /// destination.
 pub trait Selection: Sync {
+    /// True if `mirror.acls.include` has no pattern.
+    fn syncs_nothing(&self) -> bool;
     fn inclusion(&self, rule: &AclRule) -> Inclusion;
     fn names_principal(&self, principal: &str) -> bool;
     fn selects_topic(&self, name: &str) -> bool;
@@ -56,9 +62,8 @@ pub struct ScopeFacts<'f> {
     pub copied: BTreeSet<AclRule>,
     pub is_pair: bool,
     pub state_topic: &'f str,
-    /// The principal that truemirror authenticates as on the source, unless only the brokers know
-    /// it.
-    pub source_principal: Option<&'f str>,
+    /// The principals that truemirror authenticates as, unless only the brokers know them.
+    pub logins: BySide<Option<&'f str>>,
 }
 
 /// A wide ACL of the source that is replaced with literal ACLs on the mirrored topics.
@@ -76,6 +81,8 @@ pub struct Scope<'f> {
     is_pair: bool,
     is_whole_cluster: bool,
     mirrored: BTreeSet<Arc<str>>,
+    /// The mirrored topics that the source no longer has.
+    kept: BTreeSet<Arc<str>>,
     /// A prefix that an ACL names is represented by a name that ends with [`ANY_ENDING`].
     other_topics: BTreeSet<Arc<str>>,
     principals: Principals<'f>,
@@ -85,6 +92,8 @@ pub struct Scope<'f> {
 struct Principals<'f> {
     /// truemirror's own on the source.
     own: BTreeSet<&'f str>,
+    /// A denial of these on the destination could apply to truemirror.
+    possibly_own: BTreeSet<&'f str>,
     /// The source allows them something on a selected topic.
     of_selected: BTreeSet<&'f str>,
     /// The source allows them something on topics that are not selected.
@@ -100,13 +109,14 @@ impl<'f> Scope<'f> {
         let selection = facts.selection;
         let KnownTopics { recorded, listed } = &facts.topics;
         let candidates = recorded.union(&listed.source);
-        let mirrored = candidates
+        let mirrored: BTreeSet<_> = candidates
             .filter(|name| selection.selects_topic(name) && may_be_mirrored(name, false))
             .cloned()
             .collect();
 
         let mut scope = Self {
             other_topics: other_topics(&facts, &mirrored),
+            kept: &mirrored - &listed.source,
             mirrored,
             selection,
             acls: facts.acls,
@@ -120,7 +130,12 @@ impl<'f> Scope<'f> {
             principals: Principals::default(),
         };
         scope.principals = Principals {
-            own: own_principals(facts.acls.source, facts.state_topic, facts.source_principal),
+            own: own_principals(facts.acls.source, facts.state_topic, facts.logins.source),
+            possibly_own: possibly_own(
+                facts.acls.destination,
+                facts.state_topic,
+                facts.logins.destination,
+            ),
             ..scope.find_principals()
         };
         scope
@@ -152,6 +167,9 @@ impl<'f> Scope<'f> {
     /// True if the mirror may create or remove this ACL on the destination. An ACL outside of the
     /// scope stays as it is, even if the mirror has copied it earlier.
     pub fn governs(&self, rule: &AclRule) -> bool {
+        if self.selection.syncs_nothing() {
+            return self.is_protective(rule);
+        }
         if self.selection.inclusion(rule) != Inclusion::General {
             return true;
         }
@@ -172,6 +190,25 @@ impl<'f> Scope<'f> {
         }
     }
 
+    /// True if the mirror may remove its copy of this ACL. The denials of a deleted topic stay,
+    /// because its kept copy still has the records.
+    pub(crate) fn may_remove(&self, rule: &AclRule) -> bool {
+        self.governs(rule) && !(hides_topics(rule) && self.kept.contains(&rule.resource_name))
+    }
+
+    fn is_protective(&self, rule: &AclRule) -> bool {
+        let is_own = |principal: &str| self.principals.possibly_own.contains(principal);
+
+        rule.resource_type == ResourceType::Topic
+            && rule.names_one_resource()
+            && self.mirrored.contains(&rule.resource_name)
+            && (self.is_copy(rule) || (hides_topics(rule) && !hits_truemirror(rule, is_own)))
+    }
+
+    fn is_copy(&self, rule: &AclRule) -> bool {
+        self.copied.contains(rule) && self.acls.destination.contains(rule)
+    }
+
     /// True if the ACL's principal is a client of the selected topics. A principal without any
     /// topic ACL stays one for its copied ACLs, so that their copies are removed with them.
     fn is_for_client(&self, rule: &AclRule) -> bool {
@@ -182,19 +219,17 @@ impl<'f> Scope<'f> {
             || (may_be_client && !principals.of_unselected.contains(&*rule.principal))
     }
 
-    /// True if the configuration includes the ACL, and it is for an application.
+    /// True if the ACL is included by the configuration or protective, and is for an application.
     ///
     /// Older versions also copied the ACLs of truemirror's own principal, and truemirror may depend
     /// on those copies by now. So they are kept, but not created again.
     pub fn includes(&self, rule: &AclRule) -> bool {
-        let is_copy = || self.copied.contains(rule) && self.acls.destination.contains(rule);
-
-        self.selection.inclusion(rule) != Inclusion::Omitted
-            && (!self.principals.own.contains(&*rule.principal) || is_copy())
+        (self.selection.inclusion(rule) != Inclusion::Omitted || self.is_protective(rule))
+            && (!self.principals.own.contains(&*rule.principal) || self.is_copy(rule))
     }
 
     /// The ACLs that the destination should have: those of the source that are in the scope, and
-    /// the literal ACLs that replace the [narrowed](Self::narrowed) ones.
+    /// the [substitutes](Self::substitutes).
     pub fn wanted(&self) -> BTreeSet<AclRule> {
         let BySide {
             source,
@@ -207,7 +242,7 @@ impl<'f> Scope<'f> {
         let originals = Acls::new(originals.filter(|rule| !rule.names_one_resource()));
         let has_original = |rule: &AclRule| {
             let wide = originals.on(ResourceType::Topic, &rule.resource_name);
-            let mut literals = wide.iter().map(|wide| literal(wide, &rule.resource_name));
+            let mut literals = wide.iter().map(|wide| wide.literal(&rule.resource_name));
             literals.any(|literal| literal == *rule)
         };
         let would_return = |rule: &AclRule| {
@@ -226,15 +261,21 @@ impl<'f> Scope<'f> {
         wanted
     }
 
-    /// The literal ACLs that replace the narrowed ones.
+    /// The literal ACLs that replace wide ones which the destination lacks: the
+    /// [narrowed](Self::narrowed) ones, and the protective ones.
     pub fn substitutes(&self) -> BTreeSet<AclRule> {
-        let narrowed = self.narrowed().into_iter();
-        narrowed
-            .flat_map(|Narrowed { rule, .. }| {
-                let topics = rule.covered_topics(&self.mirrored);
-                topics.map(move |topic| literal(rule, topic))
-            })
-            .collect()
+        let missing = self.acls.source.difference(self.acls.destination);
+        let wide = missing.filter(|rule| !rule.names_one_resource());
+
+        let mut substitutes = BTreeSet::new();
+        for rule in wide {
+            let is_narrowed = self.is_too_wide(rule) && self.includes(rule);
+            let literals = rule
+                .covered_topics(&self.mirrored)
+                .map(|topic| rule.literal(topic));
+            substitutes.extend(literals.filter(|one| is_narrowed || self.is_protective(one)));
+        }
+        substitutes
     }
 
     /// The wide ACLs that cover selected topics, but are not copied because they would also open or
@@ -332,14 +373,6 @@ pub(crate) fn topic_grants(rules: &BTreeSet<AclRule>) -> impl Iterator<Item = &A
 /// True if the ACL lets clients consume or produce.
 pub(crate) fn allows_use(rule: &AclRule) -> bool {
     allows(rule, Operation::Read) || allows(rule, Operation::Write)
-}
-
-fn literal(wide: &AclRule, topic: &Arc<str>) -> AclRule {
-    AclRule {
-        resource_name: Arc::clone(topic),
-        pattern_type: PatternType::Literal,
-        ..wide.clone()
-    }
 }
 
 #[cfg(test)]

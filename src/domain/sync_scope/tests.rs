@@ -8,6 +8,10 @@ use crate::access::authorizer::example_rules;
 pub(crate) struct Prefix(pub(crate) &'static str);
 
 impl Selection for Prefix {
+    fn syncs_nothing(&self) -> bool {
+        false
+    }
+
     fn inclusion(&self, rule: &AclRule) -> Inclusion {
         if self.names_principal(&rule.principal) {
             Inclusion::Named
@@ -93,7 +97,7 @@ impl Example {
             copied: self.copied.clone(),
             is_pair: self.is_pair,
             state_topic: "states",
-            source_principal: Some(self.login),
+            logins: BySide::from_fn(|_| Some(self.login)),
         })
     }
 }

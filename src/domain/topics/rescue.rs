@@ -1,12 +1,16 @@
-//! Names for rescue topics, such as `orders.diverged.20261222T101500Z`, and for their record
-//! headers.
+//! Names for rescue topics, such as `__truemirror_rescue.orders.20261222T101500Z`, and for their
+//! record headers. They have a namespace of their own, so that no prefixed ACL and no subscription
+//! pattern for a topic covers its rescue topics.
 
 use std::sync::Arc;
 
 use crate::types::LONGEST_NAME;
 
-/// Text between the name of a topic and the time in the name of its rescue topic.
-const DIVERGED: &str = ".diverged.";
+/// The beginning of the name of each new rescue topic.
+pub const RESCUE_PREFIX: &str = "__truemirror_rescue.";
+
+/// Up to version 0.7.0, a rescue topic had no prefix, and this text after the name of its topic.
+const OLD_SUFFIX: &str = ".diverged";
 
 /// The header of a rescued record that has its original partition, as decimal digits.
 pub const PARTITION_HEADER: &str = "truemirror.partition";
@@ -24,44 +28,37 @@ pub const TRANSACTIONAL_PREFIX: &str = "truemirror-replay-";
 /// The name of a rescue topic created at `at_ms`, in milliseconds since 1970. A long topic name is
 /// truncated, and a checksum of the whole name replaces the rest.
 pub fn rescue_topic(topic: &str, at_ms: i64) -> Arc<str> {
-    let ending = format!("{DIVERGED}{}", utc(at_ms));
-    let room = LONGEST_NAME.saturating_sub(ending.len());
-    format!("{}{ending}", shortened(topic, room)).into()
+    let ending = format!(".{}", utc(at_ms));
+    let room = LONGEST_NAME.saturating_sub(RESCUE_PREFIX.len() + ending.len());
+    format!("{RESCUE_PREFIX}{}{ending}", shortened(topic, room)).into()
 }
 
-/// Returns the name of a new rescue topic. A replay orders rescue topics by their names. So the new
-/// name sorts after those of the same topic in `existing`, even if they were named by a host whose
-/// clock was ahead.
+/// Returns the name of a new rescue topic. A replay orders rescue topics by [`rescue_time`]. So the
+/// new name has a later time than those of the same topic in `existing`, even if they were named by
+/// a host whose clock was ahead.
 pub fn next_rescue_topic<'n>(
-    topic: &str,
+    topic: &Arc<str>,
     now_ms: i64,
     existing: impl IntoIterator<Item = &'n Arc<str>>,
 ) -> Arc<str> {
     const END_OF_YEAR_9999_MS: i64 = 253_402_300_799_000;
 
-    let prefix = rescue_prefix(topic);
     let own = existing
         .into_iter()
-        .filter(|name| name.starts_with(&prefix) && is_rescue_topic(name));
-    let latest = own.max();
+        .filter(|name| rescued_topic(name, [topic]) == Some(topic));
+    let latest = own.filter_map(|name| rescue_time(name)).max();
 
-    // A binary search for the earliest time that gives a later name.
+    // A binary search for the earliest time that is written as a later one.
     let (mut earliest, mut late_enough) = (now_ms, END_OF_YEAR_9999_MS);
     while earliest < late_enough {
         let middle = earliest + (late_enough - earliest) / 2;
-        if Some(&rescue_topic(topic, middle)) > latest {
+        if Some(utc(middle).as_str()) > latest {
             late_enough = middle;
         } else {
             earliest = middle + 1;
         }
     }
     rescue_topic(topic, earliest)
-}
-
-/// The common beginning of the names of all rescue topics of a topic.
-pub fn rescue_prefix(topic: &str) -> String {
-    let name = rescue_topic(topic, 0);
-    name.trim_end_matches(&utc(0)).to_owned()
 }
 
 /// The name, or its beginning and a checksum of all of it if it has more than `room` characters.
@@ -75,16 +72,28 @@ pub(super) fn shortened(name: &str, room: usize) -> String {
     kept.chain(sum.chars()).collect()
 }
 
+/// Splits the name of a rescue topic into that of its topic, which may be shortened, and its time.
+fn parts(name: &str) -> Option<(&str, &str)> {
+    let (beginning, time) = name.rsplit_once('.')?;
+    let topic = beginning
+        .strip_prefix(RESCUE_PREFIX)
+        .or_else(|| beginning.strip_suffix(OLD_SUFFIX))?;
+
+    let shape = time.bytes().map(|byte| match byte {
+        b'0'..=b'9' => b'0',
+        other => other,
+    });
+    (!topic.is_empty() && shape.eq("00000000T000000Z".bytes())).then_some((topic, time))
+}
+
 /// True for the name of a rescue topic. No mirror copies such a topic.
 pub fn is_rescue_topic(name: &str) -> bool {
-    let ending = name.rsplit_once(DIVERGED);
-    ending.is_some_and(|(topic, time)| {
-        let shape = time.bytes().map(|byte| match byte {
-            b'0'..=b'9' => b'0',
-            other => other,
-        });
-        !topic.is_empty() && shape.eq("00000000T000000Z".bytes())
-    })
+    parts(name).is_some()
+}
+
+/// The time in the name of a rescue topic. As a text, it orders the rescue topics of one topic.
+pub fn rescue_time(name: &str) -> Option<&str> {
+    Some(parts(name)?.1)
 }
 
 /// The topic whose records a rescue topic has; `None` for any other topic. A shortened name is
@@ -93,10 +102,7 @@ pub fn rescued_topic<'n>(
     name: &'n str,
     known: impl IntoIterator<Item = &'n Arc<str>>,
 ) -> Option<&'n str> {
-    if !is_rescue_topic(name) {
-        return None;
-    }
-    let (beginning, _) = name.rsplit_once(DIVERGED)?;
+    let (beginning, _) = parts(name)?;
     if name.len() < LONGEST_NAME {
         return Some(beginning);
     }
@@ -161,10 +167,33 @@ mod tests {
             ("t.diverged.19700101T000000Z", "19700101T000100Z"),
             ("t.diverged.19700101T000100Z", "19700101T000101Z"),
             ("t.diverged.20301231T235959Z", "20310101T000000Z"),
+            (
+                "__truemirror_rescue.t.u.20301231T235959Z",
+                "19700101T000100Z",
+            ),
+            ("__truemirror_rescue.t.20301231T235959Z", "20310101T000000Z"),
         ] {
-            let name = next_rescue_topic("t", 60_000, [&existing.into()]);
-            assert_eq!(*name, format!("t.diverged.{expected}"));
+            let name = next_rescue_topic(&"t".into(), 60_000, [&existing.into()]);
+            assert_eq!(*name, format!("__truemirror_rescue.t.{expected}"));
         }
+    }
+
+    #[test]
+    fn both_kinds_of_name_are_ordered_by_their_times() {
+        let mut names = [
+            "__truemirror_rescue.t.20270301T000000Z",
+            "t.diverged.20270201T000000Z",
+            "__truemirror_rescue.t.20270101T000000Z",
+        ];
+        let oldest_first = [names[2], names[1], names[0]];
+
+        names.sort_by_key(|name| rescue_time(name));
+        assert_eq!(names, oldest_first);
+        assert!(
+            names
+                .iter()
+                .all(|name| rescued_topic(name, []) == Some("t"))
+        );
     }
 
     #[test]
@@ -177,7 +206,7 @@ mod tests {
             (4_107_542_400_000, "21000301T000000Z"),
         ] {
             let name = rescue_topic("orders.eu", at_ms);
-            assert_eq!(&*name, format!("orders.eu.diverged.{time}"));
+            assert_eq!(&*name, format!("__truemirror_rescue.orders.eu.{time}"));
             assert!(is_rescue_topic(&name));
         }
         for other in [
@@ -211,7 +240,7 @@ mod tests {
             assert_eq!(name.len(), LONGEST_NAME);
             assert!(is_rescue_topic(&name));
         }
-        let fits = "a".repeat(LONGEST_NAME - 26);
-        assert!(rescue_topic(&fits, 0).starts_with(&format!("{fits}.diverged.")));
+        let fits = "a".repeat(LONGEST_NAME - 37);
+        assert!(rescue_topic(&fits, 0).ends_with(&format!(".{fits}.19700101T000000Z")));
     }
 }

@@ -1,23 +1,17 @@
-//! The part of `truemirror check` that verifies that a diverged topic could be repaired as
-//! `on_divergence` specifies. This needs permissions and broker settings to recreate the topic, and
-//! to first save the records that exist only on the destination to a rescue topic. The logs
-//! themselves are not compared here.
+//! The part of `truemirror check` that verifies that a diverged topic could be recreated, which
+//! needs permissions and broker settings. The logs themselves are not compared here.
 
 use std::sync::Arc;
 
 use truemirror_domain::access::authorizer::Decision;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::seen::Unread;
-use truemirror_domain::side::Side;
-use truemirror_domain::topics::rescue::{rescue_prefix, rescue_topic};
 use truemirror_kafka::admin::broker_settings::broker_settings;
 use truemirror_kafka::cluster::grants::{Kind, with_flag};
-use truemirror_kafka::cluster::tools::PREFIXED;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_removal::may_create;
 
-use super::grants::{Resource, When, required};
-use super::permissions::{CREATE, Operation, operation_names};
+use super::permissions::CREATE;
 use super::report::{CheckReport, some};
 use crate::survey::topics::MirrorTopics;
 use crate::survey::{MirrorClusters, Remedy};
@@ -29,21 +23,16 @@ pub(super) async fn check(
     planned: &MirrorTopics,
     report: &mut CheckReport,
 ) {
-    let policy = &clusters.mirror.policy;
+    if clusters.mirror.policy.on_divergence != OnDivergence::Recreate {
+        return;
+    }
     // The destination's connectivity checks already report why no broker responds.
     let Ok(connection) = clusters.destination.controller().await else {
         return;
     };
 
-    let mut outcome = Ok(());
-    if policy.on_divergence == OnDivergence::Recreate {
-        check_deletion(clusters, report).await;
-        outcome = check_recreation(&connection, clusters, planned, report).await;
-    }
-    if policy.on_divergence != OnDivergence::Fail && policy.rescue {
-        outcome = outcome.and(check_rescue_topics(&connection, clusters, planned, report).await);
-    }
-    if let Err(cause) = outcome {
+    check_deletion(clusters, report).await;
+    if let Err(cause) = check_recreation(&connection, clusters, planned, report).await {
         report.warn(
             WHAT,
             &clusters.mirror.name,
@@ -82,7 +71,7 @@ async fn check_recreation(
         .filter(|name| destination.listing.topics.contains_key(*name))
         .cloned()
         .collect();
-    let lacking = topics_without_permissions(connection, clusters, &existing, &[CREATE]).await?;
+    let lacking = uncreatable_topics(connection, clusters, &existing).await?;
     if lacking.is_empty() {
         return Ok(());
     }
@@ -97,57 +86,21 @@ async fn check_recreation(
     Ok(())
 }
 
-async fn check_rescue_topics(
-    connection: &Connection,
-    clusters: &MirrorClusters<'_>,
-    planned: &MirrorTopics,
-    report: &mut CheckReport,
-) -> Result<(), Unread> {
-    let needed = required(When::Rescue, Resource::RescueTopics, Side::Destination);
-    let examples: Vec<_> = planned.keys().map(|name| rescue_topic(name, 0)).collect();
-    let lacking = topics_without_permissions(connection, clusters, &examples, &needed).await?;
-    let prefixes: Vec<String> = planned
-        .keys()
-        .zip(&examples)
-        .filter(|(_, example)| lacking.contains(example))
-        .map(|(topic, _)| rescue_prefix(topic))
-        .collect();
-    if prefixes.is_empty() {
-        return Ok(());
-    }
-
-    let found = format!(
-        "a permission is missing for the rescue topics {}: a topic with records that exist only on \
-         {} would stay FAILED",
-        some(&prefixes),
-        clusters.destination.name()
-    );
-    let resources = [with_flag("--topic", &prefixes), PREFIXED.to_vec()].concat();
-    let tools = &clusters.destination.tools;
-    let remedy = Remedy::grant(tools, &operation_names(&needed), &resources);
-    report.warn(WHAT, &clusters.mirror.name, found, remedy);
-    Ok(())
-}
-
-/// The topics on which the destination denies one of `operations`.
-async fn topics_without_permissions(
+/// The topics that truemirror may not create on the destination.
+async fn uncreatable_topics(
     connection: &Connection,
     clusters: &MirrorClusters<'_>,
     topics: &[Arc<str>],
-    operations: &[Operation],
 ) -> Result<Vec<Arc<str>>, Unread> {
     let destination = clusters.destination;
     let answers = destination.permissions.on(Kind::Topic, topics).await?;
 
     let mut lacking = Vec::new();
     for (name, authorized) in topics.iter().zip(answers) {
-        let lacks = match authorized.with(Decision::Denied, operations).as_slice() {
-            [] => false,
-            // Create on the cluster is also enough, but a topic's operations do not show it.
-            [CREATE] => may_create(connection, name, destination.time_limit).await != Ok(true),
-            _ => true,
-        };
-        if lacks {
+        // Create on the cluster is also enough, but a topic's operations do not show it.
+        if !authorized.with(Decision::Denied, &[CREATE]).is_empty()
+            && may_create(connection, name, destination.time_limit).await != Ok(true)
+        {
             lacking.push(Arc::clone(name));
         }
     }

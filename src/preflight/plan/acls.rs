@@ -14,11 +14,6 @@ const WHAT: &str = "acl";
 
 /// One row for each ACL to create or remove.
 pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing>) -> Vec<Row> {
-    // Without a filter, `run` does not touch ACLs, not even those that it synced earlier.
-    if clusters.mirror.acls.filter.is_empty() {
-        return Vec::new();
-    }
-
     let (source, destination) = tokio::join!(clusters.source.acls(), clusters.destination.acls());
     let note = |action, remark: &str| vec![clusters.note(WHAT, action, remark)];
     let rules = match (source, destination) {
@@ -26,6 +21,8 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing
             source,
             destination,
         },
+        // Nobody has asked for a sync, so there is nothing to explain.
+        _ if clusters.mirror.acls.filter.is_empty() => return Vec::new(),
         (Ok(None), _) => {
             return note(
                 Action::Leave,

@@ -79,7 +79,8 @@ async fn in_scope(
         destination: acls_of(clusters.destination).await?.unwrap_or_default(),
     };
 
-    let scope = scope(clusters, pairing, &acls, None);
+    let logins = BySide::default();
+    let scope = scope(clusters, pairing, &acls, &logins);
     quotas.retain(|entity, _| scope.governs_quota(entity));
     Ok(quotas)
 }

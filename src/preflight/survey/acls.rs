@@ -8,9 +8,11 @@ use truemirror_coordinator::Pairing;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::access::authorizer::Acls;
 use truemirror_domain::access::first_acls::first_acls;
+use truemirror_domain::access::privacy::Privacy;
 use truemirror_domain::job_steps::{AclFacts, acl_step};
 use truemirror_domain::side::BySide;
 use truemirror_domain::sync_scope::{KnownTopics, Scope, ScopeFacts};
+use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::topics::read_fence::may_be_fence;
 use truemirror_kafka::admin::default_access::DefaultAccess;
 
@@ -36,27 +38,33 @@ pub(crate) async fn plan_acls(
     pairing: Option<&Pairing>,
     rules: &BySide<BTreeSet<AclRule>>,
 ) -> AclPlan {
-    let source_principal = clusters.source.tools.own_principal();
-    let scope = scope(clusters, pairing, rules, source_principal.as_deref());
-    let changes = changes(clusters, pairing, &scope);
+    let logins = logins(clusters);
+    let scope = scope(clusters, pairing, rules, &logins);
+    let mut changes = changes(clusters, pairing, &scope);
 
     let mirror = clusters.mirror.name.as_str().into();
+    let filter = &clusters.mirror.acls.filter;
     let mut left = &clusters.states.copied_acls(&mirror) & &rules.destination;
-    left.retain(|rule| !scope.governs(rule));
+    left.retain(|rule| !scope.governs(rule) && !filter.is_empty());
 
-    let existing = Acls::new(&rules.destination);
-    let rules = first_acls(&changes, &existing);
+    let protective = protective_acls(clusters, rules).await;
+    let existing = Acls::new(rules.destination.iter().chain(&protective));
+    let mut rules = first_acls(&changes, &existing);
 
     let mut first = None;
     if !rules.is_empty() {
-        let access = clusters
-            .destination
-            .reader()
-            .default_access(&existing)
-            .await;
+        let reader = clusters.destination.reader();
+        let access = reader.default_access(&existing).await;
         let access = access.unwrap_or(DefaultAccess::Unknown);
-        first = Some(FirstAcls { rules, access });
+
+        let unasked = rules.extract_if(.., |rule| !filter.matches(rule)).collect();
+        if access != DefaultAccess::Closed {
+            changes.withhold(&unasked);
+        }
+        first = (!rules.is_empty()).then_some(FirstAcls { rules, access });
     }
+
+    changes.create.extend(protective);
     AclPlan {
         changes,
         left,
@@ -64,12 +72,52 @@ pub(crate) async fn plan_acls(
     }
 }
 
-/// The ACLs and quotas that the mirror may change. `source_principal` is truemirror's own.
+/// The ACLs that new copies get before their first record. Empty if a cluster's default is unknown.
+async fn protective_acls(
+    clusters: &MirrorClusters<'_>,
+    rules: &BySide<BTreeSet<AclRule>>,
+) -> BTreeSet<AclRule> {
+    let state_topic = &clusters.config.state.topic;
+    let filter = &clusters.mirror.topics.filter;
+    let originals = &rules.source - &clusters.states.fence_rules(clusters.upstream.model());
+    let (source, destination) = (clusters.source.reader(), clusters.destination.reader());
+    let (Ok(source), Ok(destination)) = tokio::join!(
+        source.access_control(Ok(Some(&originals)), state_topic),
+        destination.access_control(Ok(Some(&rules.destination)), state_topic)
+    ) else {
+        return BTreeSet::new();
+    };
+
+    let mut protective = BTreeSet::new();
+    for topic in clusters.source.listing.topics.keys() {
+        let is_waived = clusters
+            .mirror
+            .acls
+            .public_topics
+            .matches(filter.prefix.at_source(topic));
+        let is_new = !clusters.destination.listing.topics.contains_key(topic);
+        if is_new && !is_waived && filter.matches(topic) && may_be_mirrored(topic, false) {
+            let protection = Privacy::of_copy(&source, &destination, topic).protection(is_new);
+            protective.extend(protection.rules().cloned());
+        }
+    }
+    protective
+}
+
+/// truemirror's principals, as far as the configuration tells.
+fn logins(clusters: &MirrorClusters<'_>) -> BySide<Option<String>> {
+    BySide {
+        source: clusters.source.tools.own_principal(),
+        destination: clusters.destination.tools.own_principal(),
+    }
+}
+
+/// The ACLs and quotas that the mirror may change.
 pub(crate) fn scope<'s>(
     clusters: &'s MirrorClusters<'_>,
     pairing: Option<&Pairing>,
     rules: &'s BySide<BTreeSet<AclRule>>,
-    source_principal: Option<&'s str>,
+    logins: &'s BySide<Option<String>>,
 ) -> Scope<'s> {
     let mirror = clusters.mirror.name.as_str().into();
     let mut copied = clusters.states.copied_acls(&mirror);
@@ -92,7 +140,7 @@ pub(crate) fn scope<'s>(
         copied,
         is_pair: pairing.is_some(),
         state_topic: &clusters.config.state.topic,
-        source_principal,
+        logins: logins.as_ref().map(Option::as_deref),
     })
 }
 

@@ -39,6 +39,8 @@ pub(crate) struct Details {
     pub(crate) configs: BySide<Readings<TopicConfig, i64>>,
     pub(crate) authorizers: BySide<Seen<Settings>>,
     pub(crate) broker_configs: BySide<Seen<Values>>,
+    /// Whether truemirror has its grant on the rescue topics.
+    pub(crate) may_rescue: BySide<Seen<bool>>,
     pub(crate) rescue_topics: BySide<Readings<Arc<str>, RescuedRecords>>,
     /// Whether the destination's first record beyond the source's end offset was written by a
     /// client.
@@ -65,21 +67,13 @@ impl Details {
             source: Groups::NOT_ASKED,
             destination: Groups::NOT_ASKED,
         },
-        producers: BySide {
-            source: Seen::NOT_ASKED,
-            destination: Seen::NOT_ASKED,
-        },
+        producers: unseen(),
         copies: Readings::NOT_ASKED,
         originals: Readings::NOT_ASKED,
         configs: not_asked(),
-        authorizers: BySide {
-            source: Seen::NOT_ASKED,
-            destination: Seen::NOT_ASKED,
-        },
-        broker_configs: BySide {
-            source: Seen::NOT_ASKED,
-            destination: Seen::NOT_ASKED,
-        },
+        authorizers: unseen(),
+        broker_configs: unseen(),
+        may_rescue: unseen(),
         rescue_topics: not_asked(),
         foreign_writes: Readings::NOT_ASKED,
         expired_starts: Readings::NOT_ASKED,
@@ -87,6 +81,13 @@ impl Details {
         own_records: not_asked(),
         uncopied: BTreeMap::new(),
     };
+}
+
+const fn unseen<T>() -> BySide<Seen<T>> {
+    BySide {
+        source: Seen::NOT_ASKED,
+        destination: Seen::NOT_ASKED,
+    }
 }
 
 const fn not_asked<K: Ord, V>() -> BySide<Readings<K, V>> {

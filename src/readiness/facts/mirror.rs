@@ -289,7 +289,7 @@ impl<'v> MirrorFacts<'v> {
             }),
         };
 
-        let source_principal = self.source.tools.own_principal();
+        let logins = BySide::from_fn(|side| self.cluster(side).tools.own_principal());
         Some(look(&Scope::new(ScopeFacts {
             selection: filter,
             acls,
@@ -297,7 +297,7 @@ impl<'v> MirrorFacts<'v> {
             copied: self.copied_acls(),
             is_pair: self.pairing.is_some(),
             state_topic: &self.setup.state_topic,
-            source_principal: source_principal.as_deref(),
+            logins: logins.as_ref().map(Option::as_deref),
         })))
     }
 

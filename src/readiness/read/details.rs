@@ -32,7 +32,7 @@ use crate::facts::details::Details;
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::loss::{Effort, LossMeter};
-use crate::rules::access::permissions::needs_authorizer_settings;
+use crate::rules::access::rescue_grant::may_rescue_on;
 use crate::rules::consumers::applications::application_topics;
 use crate::rules::finish::leftovers::finished_limits;
 use crate::rules::finish::rescued::listed_rescue_topics;
@@ -107,12 +107,16 @@ impl<'r> DetailReader<'r> {
             details.authorizers,
             details.broker_configs,
             details.recreated_logs,
+            details.may_rescue.source,
+            details.may_rescue.destination,
         ) = tokio::join!(
             read_positions(readers, facts, &survey, &mut details),
             self.read_configs(configs),
             self.read_authorizers(&survey),
             self.read_broker_configs(&survey),
             self.read_recreated_logs(&survey),
+            self.read_rescue_grant(Side::Source),
+            self.read_rescue_grant(Side::Destination),
         );
 
         self.read_records(&survey, &mut details).await;
@@ -258,7 +262,7 @@ impl<'r> DetailReader<'r> {
     }
 
     async fn read_authorizers(&self, survey: &TopicSurvey) -> BySide<Seen<Settings>> {
-        if !needs_authorizer_settings(&self.facts, &survey.moving) {
+        if survey.moving.is_empty() {
             return BySide::from_fn(|_| Seen::NOT_ASKED);
         }
 
@@ -278,6 +282,13 @@ impl<'r> DetailReader<'r> {
             Some(rules) => self.readers[side].authorizer_settings(rules).await.into(),
             None => Seen::NOT_ASKED,
         }
+    }
+
+    async fn read_rescue_grant(&self, side: Side) -> Seen<bool> {
+        if !may_rescue_on(&self.facts, side) || self.facts.cluster(side).metadata().is_none() {
+            return Seen::NOT_ASKED;
+        }
+        self.readers[side].may_rescue().await.into()
     }
 
     async fn read_broker_configs(&self, survey: &TopicSurvey) -> BySide<Seen<Values>> {

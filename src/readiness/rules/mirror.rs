@@ -17,7 +17,9 @@ use super::access::kept_acls::kept_acls_finding;
 use super::access::narrowed_acls::narrowed_acls_finding;
 use super::access::old_fences::old_fence_finding;
 use super::access::permissions::{AclSync, permission_findings};
+use super::access::privacy::exposure_findings;
 use super::access::read_fence::read_fence_findings;
+use super::access::rescue_grant::rescue_grant_finding;
 use super::access::unfenced::unfenced_findings;
 use super::consumers::groups::unsynced_groups;
 use super::consumers::late_groups::late_group_findings;
@@ -232,7 +234,8 @@ fn add_topic_findings(
     let moving = &survey.moving;
     let of_logs = log_differences(facts, moving);
 
-    findings.extend(topic_findings(facts, survey));
+    let exposures = exposure_findings(facts, survey);
+    findings.extend(topic_findings(facts, survey, &exposures));
     findings.extend(recreated_findings(facts, &survey.recreated));
     findings.extend(recreated_logs_finding(facts, unchecked));
     findings.extend(written_on_active_cluster(facts, unchecked));
@@ -255,6 +258,9 @@ fn add_topic_findings(
 
     let acl_sync = AclSync::of(facts, &comparison, &noted);
     findings.extend(permission_findings(facts, moving, acl_sync));
+    findings.extend(exposures);
+    findings.extend(rescue_grant_finding(facts, Side::Source));
+    findings.extend(rescue_grant_finding(facts, Side::Destination));
     findings.extend(broker_limits_finding(facts, moving));
     findings.extend(old_fence_finding(facts, moving, unchecked));
     findings.extend(unfenced_findings(facts, survey));

@@ -16,7 +16,7 @@ use truemirror_domain::state_topic::commands::Scope;
 use truemirror_domain::state_topic::early_rescue::EarlyRescue;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
 use truemirror_domain::topics::desired::another_source;
-use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
+use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescue_time, rescued_topic};
 use truemirror_domain::types::TopicId;
 use truemirror_inventory::{Endpoint, Listed};
 use truemirror_kafka::cluster::{Cluster, Topics};
@@ -131,6 +131,12 @@ pub struct ListedRescueTopic {
     pub place: ClusterTopic,
 }
 
+impl ListedRescueTopic {
+    fn order(&self) -> (&str, Option<&str>) {
+        (&self.topic, rescue_time(&self.place.topic))
+    }
+}
+
 /// Both clusters of a mirror.
 pub struct Clusters<'c> {
     pub mirror: &'c Mirror,
@@ -206,7 +212,7 @@ impl<'c> Clusters<'c> {
                 }
             }
         }
-        found.sort_by(|one, other| one.place.topic.cmp(&other.place.topic));
+        found.sort_by(|one, other| one.order().cmp(&other.order()));
         found
     }
 
@@ -294,7 +300,7 @@ impl<'c> Clusters<'c> {
             let own = names().filter(|name| rescued_topic(name, names()) == Some(topic));
             found.extend(own.filter_map(|name| self.sites[side].listed(&listed.listing, name)));
         }
-        found.sort_by(|one, other| one.topic.cmp(&other.topic));
+        found.sort_by(|one, other| rescue_time(&one.topic).cmp(&rescue_time(&other.topic)));
         found
     }
 

@@ -11,9 +11,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use truemirror_domain::append::is_of_truemirror;
-use truemirror_domain::old_records::is_later_rescue_topic;
 use truemirror_domain::topics::replication::{BROKER_DEFAULT, Replication};
-use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescued_topic};
+use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescue_time, rescued_topic};
 use truemirror_domain::types::{ProducerId, TopicId};
 use truemirror_host::boxed;
 use truemirror_kafka::admin::NewTopic;
@@ -172,7 +171,8 @@ impl Transaction<'_> {
 
     pub(super) fn is_older_than(&self, rescue: &ClusterTopic) -> bool {
         match self.sent.rescue_topics.as_slice() {
-            [] => is_later_rescue_topic(&rescue.topic, &self.sent.newest_rescue_topic),
+            // A journal of 0.4.0 names only the newest rescue topic of its time.
+            [] => rescue_time(&self.sent.newest_rescue_topic) < rescue_time(&rescue.topic),
             known => known.iter().all(|name| **name != *rescue.topic),
         }
     }
@@ -319,15 +319,19 @@ impl Journal {
     /// `rescue` belongs to, from any of its rescue topics. Those of one cluster are in
     /// chronological order.
     pub(super) fn transactions(&self, rescue: &ClusterTopic, index: i32) -> Vec<Transaction<'_>> {
-        // Entries are matched by the topic name within their rescue topic's name. `Entry::topic`
-        // cannot be used, because with a topic prefix it differs between the two clusters.
-        let topic = rescued_topic(&rescue.topic, []);
+        // Entries are matched by the topic name within their rescue topic's name, because with a
+        // topic prefix `Entry::topic` differs between the two clusters. It only expands a long name,
+        // which old and new rescue topics shorten differently.
+        let is_sibling = |entry: &Entry| {
+            let known = [entry.topic.as_str().into()];
+            rescued_topic(&entry.rescue_topic, &known) == rescued_topic(&rescue.topic, &known)
+        };
 
         let mut transactions = Vec::new();
         for stored in &self.entries {
             if let Step::Sent(sent) = &stored.entry.step
                 && sent.partition == index
-                && rescued_topic(&stored.entry.rescue_topic, []) == topic
+                && is_sibling(&stored.entry)
             {
                 transactions.push(Transaction { stored, sent });
             }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::info;
 use truemirror_domain::state_topic::route::of_mirror;
+use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_domain::types::{ProducerEpoch, TopicPartition};
 use truemirror_wire::records::Record;
 
@@ -495,7 +496,7 @@ impl World {
             let topics = state
                 .topics
                 .iter()
-                .filter(|(name, _)| !name.starts_with("__"));
+                .filter(|(name, _)| !name.starts_with("__") || is_rescue_topic(name));
             let partitions = topics.flat_map(|(_, topic)| &topic.partitions);
             partitions
                 .flat_map(|partition| numbers(&partition.log))

@@ -358,7 +358,7 @@ impl State {
 
     fn appended(&mut self, topic: &str, index: i32, fill: Option<Fill>) {
         self.roll(topic, index);
-        if !topic.starts_with("__") {
+        if !topic.starts_with("__") || is_rescue_topic(topic) {
             self.fills.extend(fill);
         }
     }

@@ -159,7 +159,9 @@ fn the_old_records_of_a_recreated_topic_do_not_expire_with_a_record_of_a_client(
         stage.settle().await;
 
         let topics: Vec<_> = stage.west.state().topics.keys().cloned().collect();
-        let rescue_topic = topics.iter().find(|name| name.contains(".diverged."));
+        let rescue_topic = topics
+            .iter()
+            .find(|name| name.starts_with("__truemirror_rescue."));
         produce(&stage.west, rescue_topic.unwrap(), 1);
         outlive_keep_deleted(stage).await;
 
@@ -243,7 +245,7 @@ fn a_move_names_the_rescue_topics_and_the_copies_that_it_leaves_out() {
         create(&stage.east, TOPIC, 1, 7);
         stage.settle().await;
 
-        let rescue_topics = "rescue topics on west: tickets.diverged.";
+        let rescue_topics = "rescue topics on west: __truemirror_rescue.tickets.";
         stage
             .expect(WEST, "switch --to west --dry-run", 0, rescue_topics)
             .await;

@@ -24,7 +24,7 @@ pub(super) fn rescued(cluster: &Kafka) -> Vec<usize> {
     let rescue_topics = state
         .topics
         .iter()
-        .filter(|(name, _)| name.contains(".diverged."));
+        .filter(|(name, _)| name.starts_with("__truemirror_rescue."));
     rescue_topics
         .map(|(_, topic)| topic.partitions[0].log.committed().len())
         .collect()
@@ -152,7 +152,7 @@ fn a_deleted_topic_of_saved_diverged_records_is_written_again_from_its_first_rec
             .east
             .state()
             .topics
-            .retain(|name, _| !name.contains(".diverged."));
+            .retain(|name, _| !name.starts_with("__truemirror_rescue."));
         produce(&stage.east, "orders", 2);
         stage.settle().await;
 

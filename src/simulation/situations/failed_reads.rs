@@ -11,6 +11,7 @@ use serde_json::Value;
 use tokio::time::sleep;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_readiness::{Finding, Report, Severity};
 
 use super::masks::masked;
@@ -54,7 +55,7 @@ enum Fault {
 impl Fault {
     fn all(cluster: &Kafka) -> Vec<Self> {
         let mut topics = Vec::from_iter(cluster.state().topics.keys().cloned());
-        topics.retain(|topic| !topic.starts_with("__"));
+        topics.retain(|topic| !topic.starts_with("__") || is_rescue_topic(topic));
 
         let requests = REQUESTS.into_iter().map(Self::Request);
         requests

@@ -80,7 +80,7 @@ fn repairing_a_diverged_topic_after_losing_the_state_topic_also_saves_its_oldest
         let west = stage.west.state();
         let mut topics = west.topics.iter();
         let (_, rescue) = topics
-            .find(|(name, _)| name.starts_with("orders.diverged."))
+            .find(|(name, _)| name.starts_with("__truemirror_rescue.orders."))
             .unwrap();
         assert_eq!(rescue.partitions[0].log.committed().len(), 30 + 5);
     });

@@ -66,7 +66,7 @@ fn status_needs_no_action_after_the_last_step_of_the_runbook() {
         assert_eq!(rescued.len(), 10);
         let (of_streams, replayed): (Vec<_>, Vec<_>) = rescued
             .into_iter()
-            .partition(|name| name.starts_with("totals-"));
+            .partition(|name| name.contains(".totals-"));
         for name in replayed {
             stage.east.change(|state| state.delete_topic(&name));
         }

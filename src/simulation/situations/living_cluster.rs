@@ -224,9 +224,11 @@ fn a_producer_that_stays_on_the_old_cluster_is_reported_and_its_records_are_resc
             }
         };
         let operating = async {
-            stage
-                .expect(WEST, "failover --to west --yes", 0, "is active")
-                .await;
+            // The exit code depends on whether a record is written in the failover's last moment.
+            let failover = stage.insist(WEST, "failover --to west --yes").await;
+            let has_left_records = failover.stdout.contains("The failover left behind");
+            assert_eq!(failover.exit_code, if has_left_records { 5 } else { 0 });
+            assert!(failover.stdout.contains("is active"), "{failover:?}");
             sleep(Duration::from_secs(60)).await;
 
             stage.expect(EAST, "status", 1, APPROVE).await;

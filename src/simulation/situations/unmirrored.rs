@@ -72,7 +72,7 @@ pub(super) fn rescued(stage: &Stage) -> Vec<usize> {
     let rescue_topics = state
         .topics
         .iter()
-        .filter(|(name, _)| name.contains(".diverged."));
+        .filter(|(name, _)| name.starts_with("__truemirror_rescue."));
     rescue_topics
         .map(|(_, topic)| {
             topic

@@ -14,7 +14,7 @@ use truemirror_wire::error_code::ErrorCode;
 use crate::jobs::RoundError;
 
 /// Why ACLs were not read or changed.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AclError {
     /// This cluster has no authorizer.
     NoAuthorizer(Side),

@@ -11,6 +11,7 @@
 //! Several mirrors into one destination can list the same ACL. The last one to delist it deletes
 //! it.
 //!
+//! The job also runs without `mirror.acls.include`, for the protective ACLs of `domain::sync_scope`.
 //! The ACLs of a fence must never be synced.
 
 use std::collections::BTreeSet;
@@ -21,11 +22,13 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 use truemirror_config::AclFilter;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
+use truemirror_domain::access::privacy::hides_topics;
 use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::job_steps::{AclFacts, acl_step};
 use truemirror_domain::references::AclReferences;
+use truemirror_domain::seen::Unread;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::state::DesiredState;
@@ -40,7 +43,7 @@ use truemirror_kafka::network::connection::Connection;
 use crate::access::acl_error::{AclError, at_destination, is_certainly_not_created, remedy};
 use crate::access::denials::Denials;
 use crate::access::fences::StandbyFences;
-use crate::access::lockout_guard::LockoutGuard;
+use crate::access::lockout_guard::{LockoutGuard, withhold_unasked};
 use crate::access::scope::{ScopeReading, read_acls};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
@@ -116,6 +119,12 @@ impl ReportedJob for AclCopy {
             return None;
         }
 
+        if self.has_nothing_to_protect().await {
+            self.unwanted.clear();
+            self.context.jobs.rest(JobName::Acls);
+            return None;
+        }
+
         match self.copy().await {
             Ok(()) => {
                 self.without_authorizer = None;
@@ -143,6 +152,32 @@ impl AclCopy {
     fn is_due(&self) -> bool {
         self.context
             .has_topic(|desired| desired != DesiredState::Stopped)
+    }
+
+    /// True if neither the configuration nor the privacy of a topic asks for a sync. That usually
+    /// takes one request. The readiness rules report a source whose ACLs cannot be listed.
+    async fn has_nothing_to_protect(&self) -> bool {
+        let MirrorContext { mirror, states, .. } = &self.context;
+        if !self.filter.is_empty() {
+            return false;
+        }
+
+        let acls = match self.context.reader(Side::Source).acls().await {
+            Ok(Some(acls)) => acls,
+            Ok(None) | Err(Unread::Blocked(_) | Unread::Incomplete(_)) => return true,
+            Err(Unread::Unreachable(_) | Unread::NotAsked) => BTreeSet::new(),
+        };
+        let topics = states.model().recorded_topics(mirror);
+        let is_needed =
+            |rule: &AclRule| hides_topics(rule) && rule.covered_topics(&topics).next().is_some();
+        if states.model().copied_acls(mirror).is_empty() && !acls.iter().any(is_needed) {
+            return true;
+        }
+
+        // The destination may be a service without ACLs.
+        let at_destination = self.context.reader(Side::Destination).acls().await;
+        matches!(at_destination, Err(Unread::Incomplete(_)))
+            || self.context.destination.tools().has_iam()
     }
 
     async fn copy(&mut self) -> Result<(), AclError> {
@@ -186,7 +221,7 @@ impl AclCopy {
         });
 
         let owned_without_creation = changes.own.difference(&changes.create).cloned().collect();
-        self.own(owned_without_creation).await?;
+        self.context.own_acls(owned_without_creation).await?;
         if changes.create.iter().any(may_be_fence) {
             let mut denials = self.denials_of_administrators().await?;
             denials.extend(scope.substitutes());
@@ -194,6 +229,7 @@ impl AclCopy {
                 .create
                 .retain(|rule| !may_be_fence(rule) || denials.contains(rule));
         }
+        withhold_unasked(&context, &filter, scope.acls.destination, &mut changes).await?;
         self.retain_unwanted_twice(&mut changes);
         self.show_missing(&changes.create);
 
@@ -205,16 +241,12 @@ impl AclCopy {
         self.leave_to_others(&references, &mut changes.remove)
             .await?;
         if !changes.create.is_empty() || !changes.remove.is_empty() {
-            let denials = Denials {
-                cluster: &self.context.destination,
-                timeout: self.context.request_timeout,
-            };
-            denials.require_alter().await?;
+            context.destination_denials().require_alter().await?;
         }
 
         let held_back = self
             .lockout_guard
-            .hold_back(&self.context, scope.acls.destination, &mut changes)
+            .hold_back(&context, scope.acls.destination, &mut changes)
             .await?;
         self.fences.extend_to(changes.create.clone()).await?;
         let destination = context.destination.any(Lane::Changes).await?;
@@ -315,7 +347,7 @@ impl AclCopy {
         // of them finds the ACL unreferenced.
         let states = &self.context.states;
         if !states.read_to_end(self.context.request_timeout).await {
-            self.own(referenced).await?;
+            self.context.own_acls(referenced).await?;
             return Err(AclError::unreached("the state topic of the destination"));
         }
         let references = states.model().acl_references(&self.context.mirror);
@@ -326,7 +358,7 @@ impl AclCopy {
         for rule in &left {
             unwanted.remove(rule);
         }
-        self.own(unreferenced).await?;
+        self.context.own_acls(unreferenced).await?;
         Ok(())
     }
 
@@ -366,9 +398,7 @@ impl AclCopy {
             return Ok(BTreeSet::new());
         }
 
-        self.context.upstream.catch_up(&self.context.source).await;
-        let model = self.context.states.model();
-        let fences = model.fence_rules(self.context.upstream.model());
+        let fences = self.context.source_fences().await;
 
         // Read the ACLs again after the state records. A fence's ACL is deleted before its state
         // record, so a fence that was just removed could otherwise look like an administrator's
@@ -394,7 +424,7 @@ impl AclCopy {
                 .iter()
                 .cloned()
                 .partition(|rule| changes.own.contains(rule));
-            if !self.own(owned_first).await? {
+            if !self.context.own_acls(owned_first).await? {
                 return Ok(());
             }
             self.create(connection, rules, stats).await?;
@@ -402,7 +432,7 @@ impl AclCopy {
             // While both clusters have active topics, some ACLs are listed only once they exist. A
             // listed ACL that does not exist would be mistaken for one that was revoked here.
             if stats.refused == 0 {
-                self.own(owned_afterwards).await?;
+                self.context.own_acls(owned_afterwards).await?;
             }
         }
 
@@ -414,18 +444,6 @@ impl AclCopy {
         }
 
         self.forget(changes.forget.into_iter().collect()).await
-    }
-
-    /// Lists ACLs in the state topic as owned by this mirror. Returns false if the mirror is being
-    /// deleted.
-    async fn own(&self, rules: Vec<AclRule>) -> Result<bool, AclError> {
-        if rules.is_empty() {
-            return Ok(true);
-        }
-        let mirror = Arc::clone(&self.context.mirror);
-        let now_ms = (self.context.wall_clock_ms)();
-        let written = self.context.states.own_acls(mirror, rules, now_ms).await?;
-        Ok(written.is_ok())
     }
 
     async fn forget(&self, rules: Vec<AclRule>) -> Result<(), AclError> {

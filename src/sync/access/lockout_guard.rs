@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_config::AclFilter;
 use truemirror_domain::access::acls::{AclChanges, AclRule};
 use truemirror_domain::access::authorizer::Acls;
 use truemirror_domain::access::first_acls::first_acls;
-use truemirror_inventory::ClusterReader;
+use truemirror_domain::side::Side;
 use truemirror_kafka::admin::default_access::{DefaultAccess, first_acl_advice};
 
 use super::acl_error::AclError;
@@ -22,6 +23,32 @@ const TEST_LIFETIME: Duration = Duration::from_secs(600);
 /// The maximum number of resources that the report names. The report is stored in the state topic
 /// for `status`, where there is room for only a few names.
 const NAMES_IN_COMMAND: usize = 3;
+
+/// Drops the first ACLs that `mirror.acls.include` does not ask for, unless the destination is known
+/// to be closed. The readiness rules report the copies that stay exposed.
+pub(super) async fn withhold_unasked(
+    context: &MirrorContext,
+    filter: &AclFilter,
+    existing: &BTreeSet<AclRule>,
+    changes: &mut AclChanges,
+) -> Result<(), AclError> {
+    let existing = Acls::new(existing);
+    let mut first = first_acls(changes, &existing);
+    first.retain(|rule| !filter.matches(rule));
+
+    if !first.is_empty() && context.destination_default(&existing).await? != DefaultAccess::Closed {
+        changes.withhold(&first);
+    }
+    Ok(())
+}
+
+impl MirrorContext {
+    /// Whether the destination allows access to a resource that none of its `acls` covers.
+    pub(super) async fn destination_default(&self, acls: &Acls) -> Result<DefaultAccess, AclError> {
+        let access = self.reader(Side::Destination).default_access(acls).await;
+        access.map_err(|cause| AclError::unreached(cause.to_string()))
+    }
+}
 
 #[derive(Default)]
 pub(super) struct LockoutGuard {
@@ -48,8 +75,7 @@ impl LockoutGuard {
             return Ok(None);
         }
 
-        changes.create.retain(|rule| !first.contains(rule));
-        changes.own.retain(|rule| !first.contains(rule));
+        changes.withhold(&first);
 
         let tools = context.destination.tools();
         Ok(Some(format!(
@@ -66,13 +92,7 @@ impl LockoutGuard {
     /// be determined, for example because truemirror is a superuser and is allowed everything
     /// anyway. A request without a response is an error instead.
     async fn is_open(&mut self, context: &MirrorContext, acls: &Acls) -> Result<bool, AclError> {
-        let reader = ClusterReader {
-            cluster: &context.destination,
-            time_limit: context.request_timeout,
-        };
-        let access = reader.default_access(acls).await;
-
-        match access.map_err(|cause| AclError::unreached(cause.to_string()))? {
+        match context.destination_default(acls).await? {
             DefaultAccess::Open => Ok(true),
             DefaultAccess::OpenUnlessSuperuser => self.is_ordinary(context).await,
             DefaultAccess::Closed | DefaultAccess::Unknown => Ok(false),

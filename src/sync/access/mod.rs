@@ -11,6 +11,7 @@ pub mod denials;
 pub mod fences;
 pub mod left_fences;
 mod lockout_guard;
+pub(crate) mod protection;
 pub mod quotas;
 mod scope;
 mod super_user;

@@ -29,7 +29,7 @@ pub(super) async fn read_acls(
 pub(super) struct ScopeReading {
     acls: BySide<BTreeSet<AclRule>>,
     topics: KnownTopics,
-    source_principal: Option<String>,
+    logins: BySide<Option<String>>,
 }
 
 impl ScopeReading {
@@ -53,7 +53,7 @@ impl ScopeReading {
         Ok(Self {
             acls,
             topics,
-            source_principal: context.source.tools().own_principal(),
+            logins: BySide::from_fn(|side| context.tools(side).own_principal()),
         })
     }
 
@@ -71,7 +71,7 @@ impl ScopeReading {
             copied,
             is_pair: context.states.pairing(&context.mirror).is_some(),
             state_topic: context.states.topic_name().map_or("", |name| name),
-            source_principal: self.source_principal.as_deref(),
+            logins: self.logins.as_ref().map(Option::as_deref),
         })
     }
 }

@@ -3,11 +3,11 @@
 //! requests about topics to the clusters; `requests` and `describe` do.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
 
-use truemirror_coordinator::Earlier;
-use truemirror_coordinator::{Handle, Pairing, Upstream};
+use truemirror_config::NamePatterns;
+use truemirror_coordinator::{Earlier, Pairing};
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::BySide;
@@ -19,7 +19,7 @@ use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue, To
 use truemirror_domain::topics::unmirrored::Survivor;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::negotiation::Negotiator;
-use truemirror_kafka::cluster::{Cluster, Metadata};
+use truemirror_kafka::cluster::Metadata;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_removal::Settings;
 use truemirror_takeover::Takeover;
@@ -27,28 +27,33 @@ use truemirror_takeover::Takeover;
 use super::step_error::StepError;
 use crate::access::fences::StandbyFences;
 use crate::groups::LastRound;
+use crate::jobs::context::MirrorContext;
 use crate::jobs::source_topics::topic_ids;
 
 /// What all code that manages the topics of one mirror needs.
 pub(super) struct Context {
     pub(super) requests: super::requests::Requests,
-    pub(super) mirror: Arc<str>,
-    pub(super) states: Handle,
+    /// What the topics share with the other jobs of the mirror.
+    pub(super) shared: MirrorContext,
     pub(super) state_topic: Arc<str>,
-    pub(super) source: Cluster,
-    pub(super) destination: Cluster,
     pub(super) settings: Settings,
-    pub(super) wall_clock_ms: fn() -> i64,
-    pub(super) request_timeout: Duration,
+    /// `mirror.acls.public_topics`
+    pub(super) public_topics: NamePatterns,
     /// Requests the final sync of consumer offsets when mirroring of a topic stops.
     pub(super) last_round: Option<LastRound>,
     pub(super) fences: Arc<StandbyFences>,
     /// Lets truemirror briefly join the destination as a broker, if that is configured.
     pub(super) takeover: Option<Takeover>,
-    /// The source's state topic.
-    pub(super) upstream: Upstream,
     /// The link to the mirror in the opposite direction, if there is one.
     pub(super) pairing: Option<Arc<Pairing>>,
+}
+
+impl Deref for Context {
+    type Target = MirrorContext;
+
+    fn deref(&self) -> &MirrorContext {
+        &self.shared
+    }
 }
 
 impl Context {

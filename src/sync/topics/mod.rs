@@ -103,6 +103,8 @@ pub struct TopicsOptions {
     pub earlier: Vec<TopicFilter>,
     pub on_unselected: OnUnselected,
     pub settings: Settings,
+    /// The topics whose copies may be easier to read than their originals.
+    pub public_topics: truemirror_config::NamePatterns,
     /// The name of the state topic. The source has one too if it is the destination of other
     /// mirrors.
     pub state_topic: Arc<str>,
@@ -206,23 +208,17 @@ impl TopicReconciler {
     fn new(
         mirror: MirrorContext,
         options: TopicsOptions,
-
         sets: watch::Sender<Arc<TopicSet>>,
     ) -> Self {
         let context = Arc::new(Context {
             requests: requests::Requests::default(),
-            mirror: Arc::clone(&mirror.mirror),
-            states: mirror.states.clone(),
+            shared: mirror.clone(),
+            public_topics: options.public_topics,
             state_topic: options.state_topic,
-            source: mirror.source.clone(),
-            destination: mirror.destination.clone(),
             settings: options.settings,
-            request_timeout: mirror.request_timeout,
-            wall_clock_ms: mirror.wall_clock_ms,
             last_round: options.last_round,
             fences: options.fences,
             takeover: options.takeover,
-            upstream: mirror.upstream.clone(),
             pairing: mirror.states.pairing(&mirror.mirror),
         });
 

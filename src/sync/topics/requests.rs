@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_coordinator::{Handle, Upstream};
+use truemirror_domain::access::privacy::Exposure;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::topics::replication::Replication;
@@ -23,7 +24,10 @@ use truemirror_kafka::offsets::log_ends::topic_ends;
 
 use super::batches::RequestBatches;
 use super::step_error::StepError;
+use crate::access::acl_error::AclError;
+use crate::access::protection::{Starting, Unprotected};
 use crate::configs::defaults::broker_defaults;
+use crate::jobs::context::MirrorContext;
 
 type ByTopic<T> = BTreeMap<Arc<str>, T>;
 type Outcomes = Result<ByTopic<Result<(), Refusal>>, RequestError>;
@@ -40,6 +44,8 @@ pub(super) struct Requests {
     factors: RequestBatches<(), i16>,
     defaults: RequestBatches<(), Result<Configs, StepError>>,
     catch_ups: RequestBatches<(), ()>,
+    protections: RequestBatches<Starting, Result<Unprotected, AclError>>,
+    listings: RequestBatches<(), Result<Arc<Metadata>, StepError>>,
     pub(super) known_batch_limit: KnownBatchLimit,
 }
 
@@ -55,6 +61,14 @@ impl Requests {
 
         let batch = self.metadata.join(&side, Arc::clone(topic), 1, send);
         Result::clone(&*batch.await)
+    }
+
+    /// The metadata of all topics.
+    pub(super) async fn listing(&self, cluster: &Cluster) -> Result<Arc<Metadata>, StepError> {
+        let side = cluster.side().to_string();
+        let cluster = cluster.clone();
+        let send = async move |_| Ok(cluster.refresh(Topics::All).await?);
+        Result::clone(&*self.listings.join(&side, (), 1, send).await)
     }
 
     /// See [`Cluster::controller`], which sends a Metadata request.
@@ -181,6 +195,20 @@ impl Requests {
             .changes
             .join(connection.peer(), item, metadata_records, send);
         outcome(&*batch.await, "IncrementalAlterConfigs", topic)
+    }
+
+    /// See [`MirrorContext::protect_copies`].
+    pub(super) async fn protect(
+        &self,
+        context: &MirrorContext,
+        starting: Starting,
+    ) -> Result<Option<Exposure>, StepError> {
+        let topic = Arc::clone(&starting.topic);
+        let context = context.clone();
+        let send = async move |topics| context.protect_copies(topics).await;
+
+        let batch = self.protections.join("", starting, 1, send);
+        Ok(part_of(&*batch.await, &topic)?.transpose()?)
     }
 
     /// See [`Upstream::catch_up`].

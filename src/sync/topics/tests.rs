@@ -70,6 +70,7 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
         compared: CancellationToken::new(),
         last_round: None,
         takeover: None,
+        public_topics: NamePatterns::default(),
         fences: Arc::new(StandbyFences::new(
             context.clone(),
             crate::access::fences::Settings {
@@ -347,7 +348,7 @@ async fn reading_configs_from_an_unresponsive_source_ends_when_mirroring_is_stop
         let TopicReconciler { context, .. } = reconciler;
         let mut context = Arc::into_inner(context).unwrap();
         let options = context.source.options().clone();
-        context.source = Cluster::with_connector(options, Arc::new(Unresponsive)).unwrap();
+        context.shared.source = Cluster::with_connector(options, Arc::new(Unresponsive)).unwrap();
 
         let reading = prepare::hold::read_original(&context, &name, TopicId([1; 16]), 1);
         let outcome = tokio::time::timeout(SECOND, reading).await;

@@ -88,7 +88,7 @@ const fn resource_in_words(resource: Resource) -> &'static str {
         Resource::Topics => "mirrored topics",
         Resource::Originals => "the topics of `include`, without the prefix",
         Resource::StateTopic => "state topic (`__mirror_state`)",
-        Resource::RescueTopics => "topics `TOPIC.diverged.*`",
+        Resource::RescueTopics => "topics `__truemirror_rescue.*`",
         Resource::ReplayJournal => "topic `__truemirror_replays`",
         Resource::DrillTopics => "topics `truemirror-drill-*`",
         Resource::AllTopics => "all topics",

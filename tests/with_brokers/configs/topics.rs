@@ -171,6 +171,7 @@ impl Topics {
         };
         let fences = StandbyFences::new(context.clone(), settings);
         let options = TopicsOptions {
+            public_topics: Default::default(),
             fingerprint: 1,
             filter: TopicFilter {
                 include: patterns(include),

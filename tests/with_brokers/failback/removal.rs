@@ -77,12 +77,13 @@ async fn nothing_is_deleted_before_all_steps_of_recreating_a_diverged_topic_are_
     let before = topic_id(destination, &topic).await;
     let allow = |resource, operation| rule(resource, "mirror", "*", operation, ALLOW);
     let state = state_topic(&[&topic]);
-    let prefix = format!("{topic}.diverged.");
+    let prefix = "__truemirror_rescue.".to_owned();
     let no_create = rule((TOPIC, &topic, LITERAL), "mirror", "*", CREATE, DENY);
     let rules = [
         allow((TOPIC, &topic, LITERAL), ALL),
         allow((TOPIC, &state, LITERAL), ALL),
         allow((GROUP, "*", LITERAL), ALL),
+        allow((CLUSTER, "kafka-cluster", LITERAL), DESCRIBE),
         no_create.clone(),
     ];
     acls::create(destination, &rules).await;

@@ -14,8 +14,8 @@ use tokio::process::{Child, Command};
 use super::rescue::rescue_topics;
 use crate::eventually;
 use crate::security::acls::{
-    self, ALLOW, CREATE, DESCRIBE, DESCRIBE_CONFIGS, GROUP, LITERAL, PREFIXED, READ, TOPIC,
-    TRANSACTIONAL_ID, WRITE,
+    self, ALLOW, CLUSTER, CREATE, DESCRIBE, DESCRIBE_CONFIGS, GROUP, LITERAL, PREFIXED, READ,
+    TOPIC, TRANSACTIONAL_ID, WRITE,
 };
 use crate::support::checker::read_all;
 use crate::support::daemon::{Daemon, config};
@@ -158,6 +158,7 @@ async fn replaying_rescued_records_works_with_the_documented_acls_and_clears_the
         allow((TOPIC, name, LITERAL), &[READ, DESCRIBE_CONFIGS]).await;
     }
     allow((GROUP, "*", LITERAL), &[DESCRIBE]).await;
+    allow((CLUSTER, "kafka-cluster", LITERAL), &[DESCRIBE]).await;
 
     let password = secret_file(active.directory(), PASSWORD);
     let extra = format!(
@@ -242,7 +243,7 @@ async fn replaying_rescued_records_works_with_the_documented_acls_and_clears_the
     let status = text(&operate(&mut daemon, &["status"]).await.stdout);
     assert!(!status.contains(&rescue_topic), "{status}");
     assert!(
-        status.contains(&format!("{changelog}.diverged.")),
+        status.contains(&format!("__truemirror_rescue.{changelog}.")),
         "{status}"
     );
 
@@ -251,7 +252,7 @@ async fn replaying_rescued_records_works_with_the_documented_acls_and_clears_the
         "describe names only the rescue topic that exists",
         [
             shown = text(&operate(&mut daemon, &["describe"]).await.stdout),
-            names_other = shown.contains(&format!("{changelog}.diverged."))
+            names_other = shown.contains(&format!("__truemirror_rescue.{changelog}."))
         ],
         names_other && !shown.contains(&rescue_topic)
     );
@@ -275,9 +276,10 @@ async fn each_rescued_record_is_replayed_once_despite_a_rejection_a_kill_and_a_c
     let daemon = ended_mirror(active, standby, &topic).await;
     let file = daemon.config_file();
 
-    // An interrupted repair has saved some records in two topics, and some twice in one.
+    // An interrupted repair has saved some records in two topics, and some twice in one. The name of
+    // the older topic is from before an upgrade, and sorts last.
     let older = format!("{topic}.diverged.20260101T000000Z");
-    let newer = format!("{topic}.diverged.20260102T000000Z");
+    let newer = format!("__truemirror_rescue.{topic}.20260102T000000Z");
     let model = unique("replay-model");
     for name in [&older, &newer, &model] {
         standby.create_topic(name, 1, 1, &[]).await;

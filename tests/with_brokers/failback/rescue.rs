@@ -23,13 +23,15 @@ const PRODUCE: i16 = 0;
 
 /// The rescue topics of a topic.
 pub(crate) async fn rescue_topics(cluster: &KafkaCluster, topic: &str) -> Vec<String> {
+    topics_with_prefix(cluster, &format!("__truemirror_rescue.{topic}.")).await
+}
+
+pub(crate) async fn topics_with_prefix(cluster: &KafkaCluster, prefix: &str) -> Vec<String> {
     let request = MetadataRequest::default().with_topics(None);
     let answer = cluster.admin(12, &request).await;
     let names = answer.topics.into_iter().filter_map(|topic| topic.name);
     let names = names.map(|name| name.0.to_string());
-    names
-        .filter(|name| name.starts_with(&format!("{topic}.diverged.")))
-        .collect()
+    names.filter(|name| name.starts_with(prefix)).collect()
 }
 
 /// The records that the first cluster shows and the second does not.

@@ -188,6 +188,13 @@ async fn status_lists_the_groups_whose_offsets_an_acl_prevents_from_syncing_back
         allow((TOPIC, "a.", PREFIXED)),
         allow((TOPIC, &state, LITERAL)),
         allow((GROUP, "*", LITERAL)),
+        rule(
+            (acls::CLUSTER, "kafka-cluster", LITERAL),
+            "mirror",
+            "*",
+            acls::DESCRIBE,
+            ALLOW,
+        ),
     ];
     acls::create(b, &rules).await;
 

@@ -101,7 +101,11 @@ async fn fail_over_and_fail_back(lent: &LentPair, policy: impl FnOnce(String) ->
         .enter("truemirror recover --config west-to-east.toml --mirror west-to-east --topics orders --yes")
         .await;
     terminal
-        .repeat(&page.step("status"), ACTION_NEEDED, "orders.diverged.")
+        .repeat(
+            &page.step("status"),
+            ACTION_NEEDED,
+            "__truemirror_rescue.orders.",
+        )
         .await;
     arrives(west, east, &[topic]).await;
     let rescued = rescue_topics(east, topic).await;

@@ -256,9 +256,15 @@ mod long {
         tenant.new.start_truemirror(terminal, "truemirror run");
         arrives(&tenant.old.kafka, &tenant.new.kafka, &["orders"]).await;
         terminal
-            .wait_for("grep 'holds back 2 of the ACLs' <(truemirror status | tr -s ' \\n' ' ')")
+            .wait_for("grep 'holds back 1 of the ACLs' <(truemirror status | tr -s ' \\n' ' ')")
             .await;
-        wait_rules(&tenant.new.kafka, &[]).await;
+        // A new topic has no clients to lock out, but the group might.
+        let of_topic = [
+            rule((TOPIC, "orders", LITERAL), "truemirror", "*", ALL, ALLOW),
+            rule((TOPIC, "orders", LITERAL), "shop", "*", ALL, ALLOW),
+            rule((TOPIC, "orders", LITERAL), "shop", "*", WRITE, DENY),
+        ];
+        wait_rules(&tenant.new.kafka, &of_topic).await;
 
         // A closed cluster looks the same if truemirror has its access from a role.
         let refusal = terminal.enter("! truemirror switch --to new --yes").await;

@@ -53,7 +53,15 @@ mod long {
         for (site, name) in [(west, "west"), (east, "east")] {
             site.kill_truemirror();
             site.start_truemirror(terminal, &format!("truemirror run --site {name}"));
-            terminal.wait_for("truemirror status").await;
+            let ready = "grep 'Switch    ready' <(truemirror status)";
+            terminal.wait_for(ready).await;
+        }
+
+        // Only a repair needs the new grant, and `status` asks for it before there is one.
+        for name in ["west", "east"] {
+            let action = format!("{name} denies truemirror access to the rescue topics");
+            let asks = format!("grep '{action}' <(truemirror status)");
+            terminal.wait_for(&asks).await;
         }
 
         fail_over_to_west(clusters).await;

@@ -891,7 +891,9 @@ async fn a_missing_permission_blocks_only_its_operation_until_it_is_granted() {
     allow(&source, &unknown, &[READ, DESCRIBE]).await;
     let keys = password("SCRAM-SHA-512", &test_ca);
     let security = format!("[mirror.source.security]\nprotocol = \"SASL_PLAINTEXT\"\n{keys}");
-    let extra = format!("[mirror.quotas]\nsync = true\n\n{security}");
+    // The destination has no authorizer.
+    let waiver = "[mirror.acls]\npublic_topics = ['.*']";
+    let extra = format!("[mirror.quotas]\nsync = true\n{waiver}\n{security}");
     let topics = [&*all, &*unread, &*unknown];
     let from = source.bootstrap();
     let to = destination.bootstrap();

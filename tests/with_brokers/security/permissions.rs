@@ -245,6 +245,8 @@ mod long {
             &[&pattern],
             &login,
         );
+        // The destination has no authorizer.
+        let text = text.set_list("mirror.acls.public_topics", &[&payments]);
         let mut daemon = Daemon::start(&text);
         let file = daemon.config_file();
 

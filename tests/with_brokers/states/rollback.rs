@@ -8,7 +8,7 @@ mod long {
     use tokio::process::Command;
 
     use crate::eventually;
-    use crate::failback::rescue::{only_at, rescue_topics, restored};
+    use crate::failback::rescue::{only_at, rescue_topics, restored, topics_with_prefix};
     use crate::security::acls::{
         ALL, ALLOW, CLUSTER, DENY, LITERAL, TOPIC, WRITE, all, create, guarded_pair, rule,
     };
@@ -198,7 +198,11 @@ mod long {
 
             let mut rescued = BTreeSet::new();
             for kafka in [self.active.kafka, self.standby.kafka] {
-                for rescue_topic in rescue_topics(kafka, &self.topic).await {
+                let of_previous = format!("{}.diverged.", self.topic);
+                let mut names = topics_with_prefix(kafka, &of_previous).await;
+                names.extend(rescue_topics(kafka, &self.topic).await);
+
+                for rescue_topic in names {
                     rescued.extend(restored(kafka, &rescue_topic).await);
                 }
             }

@@ -160,7 +160,7 @@ fn the_defaults_shown_in_the_example_config_match_the_code() {
         uncommented.push_str(key.unwrap_or(line));
         uncommented.push('\n');
     }
-    assert_eq!(shown, 55, "the example shows every key that has a default");
+    assert_eq!(shown, 56, "the example shows every key that has a default");
     let (minimal, _) = shipped("truemirror.minimal.toml");
     let defaults = Config::load(&minimal, None).unwrap();
     assert_eq!(

@@ -3,7 +3,7 @@
 - {when: Always, resource: StateTopic, source: [Read, Describe], destination: [Create, Write, Read, Describe, DescribeConfigs]}
 - {when: Always, resource: OwnGroup, source: [], destination: [Read]}
 - {when: Always, resource: Groups, source: [Describe], destination: [Read]}
-- {when: Always, resource: Cluster, source: [Describe, DescribeConfigs], destination: [DescribeConfigs]}
+- {when: Always, resource: Cluster, source: [Describe, DescribeConfigs], destination: [Describe, DescribeConfigs]}
 - {when: Markers, resource: Cluster, source: [], destination: [Alter]}
 - {when: OldMarkers, resource: Cluster, source: [], destination: [Describe, ClusterAction]}
 - {when: SourceGroupConfigs, resource: Groups, source: [DescribeConfigs], destination: []}

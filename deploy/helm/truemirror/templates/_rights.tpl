@@ -63,20 +63,15 @@ PREFIX* or *. Strimzi 0.49 has Kafka 4, so the rights for older versions never a
 {{- $patterns := $values.strimzi.topics | default ($mirror.topics).include | default list }}
 {{- $originals := include "truemirror.scopes" (dict "type" "topic" "patterns" $patterns) | fromJsonArray }}
 {{- $topics := list }}
-{{- $rescueTopics := list }}
 {{- range $originals }}
-  {{- $topic := print (ternary $prefix "" (eq $.side "destination")) . }}
-  {{- $topics = append $topics $topic }}
-  {{- /* The name of a rescue topic keeps at least 200 characters of a long name. */}}
-  {{- $start := ternary (trimSuffix "*" $topic) (print $topic ".diverged.") (hasSuffix "*" $topic) }}
-  {{- $rescueTopics = append $rescueTopics (print (trunc 200 $start) "*") }}
+  {{- $topics = append $topics (print (ternary $prefix "" (eq $.side "destination")) .) }}
 {{- end }}
 {{- $groups := include "truemirror.scopes" (dict "type" "group" "patterns" (($mirror.groups).include | default ".*")) | fromJsonArray }}
 {{- $resources := dict
   "Topics" (dict "topic" $topics)
   "Originals" (dict "topic" $originals)
   "StateTopic" (dict "topic" (list (($config.state).topic | default "__mirror_state")))
-  "RescueTopics" (dict "topic" $rescueTopics)
+  "RescueTopics" (dict "topic" (list "__truemirror_rescue.*"))
   "ReplayJournal" (dict "topic" (list "__truemirror_replays"))
   "DrillTopics" (dict "topic" (list "truemirror-drill-*"))
   "AllTopics" (dict "topic" (list "*"))

@@ -481,7 +481,7 @@ mod tests {
         assert_eq!(printed.notes.len(), 2, "{printed:?}");
         for words in [
             "the destination 127.0.0.1:1 uses IAM, so grant the permissions in a policy",
-            "\n  allow Alter, DescribeConfigs on the cluster in the IAM policy",
+            "\n  allow Describe, Alter, DescribeConfigs on the cluster in the IAM policy",
         ] {
             assert!(printed.notes[1].contains(words), "{printed:?}");
         }

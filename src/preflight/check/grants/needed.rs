@@ -8,7 +8,7 @@ use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::side::Side;
 use truemirror_domain::topics::drill;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
-use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, TRANSACTIONAL_PREFIX, rescue_prefix};
+use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, RESCUE_PREFIX, TRANSACTIONAL_PREFIX};
 use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::permission_set::Permissions;
 use truemirror_kafka::admin::permissions::accepts_markers_with_alter;
@@ -18,10 +18,6 @@ use truemirror_kafka::consumer_groups::configs::knows_group_configs;
 use truemirror_kafka::network::connection::Connection;
 
 use super::table::{PERMISSIONS, Resource, When};
-
-/// A rescue topic is named after the original topic. Its name keeps at least this many characters
-/// of the original name.
-const KEPT_IN_RESCUE_NAME: usize = 200;
 
 /// A cluster's Kafka version, as far as it affects permissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -212,10 +208,7 @@ impl Direction<'_> {
             Resource::Topics => (Kind::Topic, self.topics(side)),
             Resource::Originals => (Kind::Topic, self.topics(Side::Source)),
             Resource::StateTopic => (Kind::Topic, name(&self.config.state.topic)),
-            Resource::RescueTopics => (
-                Kind::Topic,
-                self.topics(side).iter().map(rescue_scope).collect(),
-            ),
+            Resource::RescueTopics => (Kind::Topic, prefix(RESCUE_PREFIX)),
             Resource::ReplayJournal => (Kind::Topic, name(JOURNAL_TOPIC)),
             Resource::DrillTopics => (Kind::Topic, prefix(drill::PREFIX)),
             Resource::AllTopics => (Kind::Topic, vec![Scope::All]),
@@ -245,14 +238,6 @@ impl Direction<'_> {
             return Vec::new();
         }
         Scope::of_all(&self.mirror.groups.filter.include)
-    }
-}
-
-fn rescue_scope(topics: &Scope) -> Scope {
-    match topics {
-        Scope::Name(name) => Scope::Prefix(rescue_prefix(name)),
-        Scope::Prefix(prefix) => Scope::Prefix(prefix.chars().take(KEPT_IN_RESCUE_NAME).collect()),
-        Scope::All => Scope::All,
     }
 }
 
@@ -340,7 +325,7 @@ mod tests {
             "COPY --topic '*'",
             "Read Delete AlterConfigs DescribeConfigs --group '*'",
             "Describe --transactional-id '*'",
-            "Alter DescribeConfigs --cluster",
+            "Describe Alter DescribeConfigs --cluster",
         ];
         assert_eq!(short(more, drill, Version::Current), [source, destination]);
     }
@@ -356,7 +341,7 @@ mod tests {
             "COPY --topic t",
             "COPY --topic p- prefixed",
             "Create Write Read Describe DescribeConfigs --topic __mirror_state",
-            "Create Write Read Describe --topic 't.diverged.' prefixed",
+            "Create Write Read Describe --topic '__truemirror_rescue.' prefixed",
             "Read Delete Describe AlterConfigs DescribeConfigs --group g- prefixed",
             "Read --group '*'",
             "Describe --transactional-id '*'",
@@ -401,7 +386,7 @@ mod tests {
         ];
         let destination = vec![
             "Create Write Read Describe --topic __truemirror_replays",
-            "Read Describe --topic 't.diverged.' prefixed",
+            "Read Describe --topic '__truemirror_rescue.' prefixed",
             "Write --transactional-id truemirror-replay- prefixed",
         ];
 
@@ -443,7 +428,7 @@ mod tests {
                 with("[mirror.policy]\non_divergence = \"recreate\"\nrescue = false\n"),
                 Current,
                 vec![
-                    "Create --topic 't.diverged.' prefixed",
+                    "Create --topic '__truemirror_rescue.' prefixed",
                     "Read --group '*'",
                     "Describe --transactional-id '*'",
                 ],

@@ -138,7 +138,7 @@ pub const PERMISSIONS: &[Permission] = &[
         when: When::Always,
         on: Resource::Cluster,
         source: &[DESCRIBE, DESCRIBE_CONFIGS],
-        destination: &[DESCRIBE_CONFIGS],
+        destination: &[DESCRIBE, DESCRIBE_CONFIGS],
     },
     Permission {
         when: When::Markers,

@@ -5,5 +5,7 @@ pub(crate) mod kept_acls;
 pub(crate) mod narrowed_acls;
 pub(crate) mod old_fences;
 pub(crate) mod permissions;
+pub(crate) mod privacy;
 pub(crate) mod read_fence;
+pub(crate) mod rescue_grant;
 pub(crate) mod unfenced;

@@ -26,7 +26,6 @@ use truemirror_kafka::cluster::tools::in_prose;
 
 use super::old_fences::recorded_fences;
 use crate::facts::mirror::MirrorFacts;
-use crate::facts::situation::TopicNames;
 use crate::rules::standby::differences::is_failure_of;
 use crate::rules::words::{TOPICS_IN_COMMAND, in_words, rest_notice, topic_command};
 use crate::verdict::Finding;
@@ -55,20 +54,6 @@ impl AclSync {
             Self::Working
         }
     }
-}
-
-/// True if the brokers' authorizer settings must be read. They are not needed if the destination
-/// has no authorizer, because it then denies no request, whatever the source allows.
-pub(crate) fn needs_authorizer_settings(facts: &MirrorFacts<'_>, moving: &TopicNames) -> bool {
-    let has_acls = |side| {
-        facts
-            .cluster(side)
-            .access
-            .value()
-            .is_some_and(|access| access.acls.is_some())
-    };
-    let has_use = has_acls(Side::Source) || facts.setup.mirror.policy.fence_standby;
-    !moving.is_empty() && has_acls(Side::Destination) && has_use
 }
 
 pub(crate) fn permission_findings(

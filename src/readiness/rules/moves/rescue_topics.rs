@@ -122,6 +122,7 @@ impl Objection {
 fn advice(facts: &MirrorFacts<'_>, rescues: &[RescueTopic]) -> String {
     let names = Vec::from_iter(rescues.iter().map(|rescue| Arc::clone(&rescue.name)));
     let mut topics = Vec::from_iter(rescues.iter().map(|rescue| Arc::clone(&rescue.topic)));
+    topics.sort();
     topics.dedup();
     let words = in_words(&topics);
 

@@ -6,6 +6,7 @@ mod finish;
 mod groups;
 mod logs;
 mod moved_topics;
+mod privacy;
 mod restrictions;
 mod scene;
 mod shared_address;

@@ -75,6 +75,7 @@ fn a_failed_acl_sync_blocks_a_switch_only_if_an_application_would_lose_access() 
             &[
                 "task sync-failed",
                 "obstacle sync-failed",
+                "task copy-exposed",
                 "note not-fenced",
             ],
         ),

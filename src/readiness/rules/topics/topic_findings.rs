@@ -28,9 +28,24 @@ use crate::rules::words::{
 use crate::verdict::Finding;
 use crate::verdict::Severity::{ActionNeeded, Blocker, Note, Wait};
 
-pub(crate) fn topic_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Finding> {
+/// Leaves out the topics that have failed for a cause which one of the `known` findings explains.
+pub(crate) fn topic_findings(
+    facts: &MirrorFacts<'_>,
+    survey: &TopicSurvey,
+    known: &[Finding],
+) -> Vec<Finding> {
+    let is_explained = |problem: &Problem| {
+        known
+            .iter()
+            .any(|one| problem.reason.code_name() == Some(&one.code))
+    };
+
     let mut findings = Vec::new();
-    for affected in survey.problems.values() {
+    for affected in survey
+        .problems
+        .values()
+        .filter(|affected| !is_explained(&affected.first))
+    {
         let AffectedTopics { first, topics } = affected;
         let mut by_undo: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for topic in topics {

@@ -449,7 +449,7 @@ impl Week<'_> {
 
         // The records of the replaced topic were rescued, which `status` reports until an operator
         // has dealt with them.
-        let prefix = format!("{topic}.diverged.");
+        let prefix = format!("__truemirror_rescue.{topic}.");
         let mut rescue_topics =
             Vec::from_iter(self.active_cluster().state().topics.keys().cloned());
         rescue_topics.retain(|name| name.starts_with(&prefix));

@@ -11,6 +11,8 @@ use serde_json::Value;
 use tokio::time::Instant;
 use tokio::time::sleep;
 use tracing::info;
+use truemirror_domain::access::acls::Operation::All;
+use truemirror_domain::access::acls::ResourceType::Topic;
 use truemirror_domain::topics::read_only::rule;
 use truemirror_domain::types::TopicPartition;
 
@@ -19,7 +21,7 @@ use super::POLL_PAUSE;
 use crate::chance::below;
 use crate::chance::chance;
 use crate::journey::statements::{self, Remedy};
-use crate::kafka::Commit;
+use crate::kafka::{APPLICATIONS, Commit, TRUEMIRROR, allow};
 
 /// The ACLs that both mirrors sync at least.
 pub(super) const READER_ACLS: &str = "['TOPIC;t.*;*;*;User:reader.*']";
@@ -125,6 +127,7 @@ impl Operator<'_> {
                 }
                 for advice in &advice {
                     self.choose_original(attempts, advice).await;
+                    self.protect_copy(advice);
 
                     // Repeating `switch` for a topic that has already moved only syncs its consumer
                     // offsets.
@@ -187,6 +190,17 @@ impl Operator<'_> {
             self.world.story.object(objection);
             false
         });
+    }
+
+    fn protect_copy(&self, advice: &Advice<'_>) {
+        if advice
+            .text
+            .contains("ACLs that allow only its applications and truemirror")
+        {
+            let grants =
+                [APPLICATIONS, TRUEMIRROR].map(|user| allow(user, All, (Topic, advice.topic)));
+            self.world.clusters[1 - advice.site].change(|state| state.acls.extend(grants));
+        }
     }
 
     fn allow_repairs(&self, site: usize) {

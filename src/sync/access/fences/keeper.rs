@@ -193,7 +193,7 @@ impl<'k> Keeper<'k> {
         let standbys = standbys(self.context, topics_of(&survey.changes.create)).await?;
         if !standbys.is_empty() {
             self.require_current_versions().await?;
-            self.fences.denials().require_alter().await?;
+            self.context.destination_denials().require_alter().await?;
         }
 
         if !standbys.is_empty() || !survey.changes.delist.is_empty() {
@@ -243,7 +243,7 @@ impl<'k> Keeper<'k> {
             delist,
             create,
         } = std::mem::take(&mut survey.changes);
-        let denials = self.fences.denials();
+        let denials = self.context.destination_denials();
         let fence = self.kind.name();
 
         // Without the proof of a standby, an operator may have removed the fence to fail over.
@@ -281,7 +281,7 @@ impl<'k> Keeper<'k> {
 
         denials.wait_until_applied(&listed).await?;
         let acls = listed.len();
-        info!(%mirror, acls, "standby fenced: the {fence} stays until a switch or failover");
+        info!(%mirror, acls, "standby fenced: clients are denied until the {fence} is removed");
         self.surveyor.seen.extend(listed);
         Ok(())
     }

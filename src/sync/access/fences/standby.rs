@@ -19,7 +19,6 @@ use truemirror_domain::topics::write_fence::NO_FENCE;
 use truemirror_domain::topics::write_fence::{is_taking_over, may_take_over};
 
 use crate::access::acl_error::AclError;
-use crate::access::denials::Denials;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 
@@ -92,11 +91,13 @@ impl StandbyFences {
                 return Ok(());
             }
 
-            if let Err(AclError::NoAuthorizer(_)) = self.denials().existing().await {
+            if let Err(AclError::NoAuthorizer(_)) =
+                self.context.destination_denials().existing().await
+            {
                 return Ok(());
             }
 
-            match self.denials().require_alter().await {
+            match self.context.destination_denials().require_alter().await {
                 Err(AclError::Round(RoundError::Failed(cause))) => Err(AclError::failed(format!(
                     "mirroring does not start, because truemirror cannot fence {}. {NO_FENCE}, or \
                      fix this: {cause}",
@@ -110,13 +111,6 @@ impl StandbyFences {
 
     pub(crate) async fn exclusive_lock(&self) -> RwLockWriteGuard<'_, ()> {
         self.lock.write().await
-    }
-
-    pub(super) const fn denials(&self) -> Denials<'_> {
-        Denials {
-            cluster: &self.context.destination,
-            timeout: self.context.request_timeout,
-        }
     }
 
     /// Removes a fence from these topics. Returns when the brokers no longer apply it.
@@ -147,7 +141,8 @@ impl StandbyFences {
     ) -> Result<BTreeSet<AclRule>, AclError> {
         let MirrorContext { mirror, states, .. } = &self.context;
         let listing = states.fence_listing(mirror, kind, topics.to_vec()).await?;
-        self.denials()
+        self.context
+            .destination_denials()
             .remove(&Vec::from_iter(listing.own()))
             .await?;
         Ok(listing.denials)

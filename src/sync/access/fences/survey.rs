@@ -12,7 +12,6 @@ use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_domain::topics::fence::{Duties, Duty, FenceChanges, FenceKind, Listing};
 use truemirror_domain::topics::read_fence::Exemptions;
 use truemirror_domain::topics::write_fence::{ClusterAcls, Identity, NAME_PRINCIPALS};
-use truemirror_inventory::ClusterReader;
 use truemirror_kafka::admin::default_access::DefaultAccess;
 
 use super::standby::{NAMED, StandbyFences, topics_of};
@@ -65,7 +64,7 @@ impl<'s> Surveyor<'s> {
 
         let topics = duties.keys().cloned().collect();
         let listing = states.fence_listing(mirror, self.kind, topics).await?;
-        let existing = self.fences.denials().all_rules().await?;
+        let existing = self.context.destination_denials().all_rules().await?;
         let (wanted, unprotected) = self.wanted(&duties, &listing, &existing).await?;
         let mut changes = FenceChanges::between(&wanted, &listing, &existing);
 
@@ -157,13 +156,7 @@ impl<'s> Surveyor<'s> {
             return Ok(None);
         }
 
-        let reader = ClusterReader {
-            cluster: &self.context.destination,
-            time_limit: self.context.request_timeout,
-        };
-        let access = reader.default_access(&acls).await;
-        if access.map_err(|cause| AclError::unreached(cause.to_string()))? == DefaultAccess::Closed
-        {
+        if self.context.destination_default(&acls).await? == DefaultAccess::Closed {
             return Ok(None);
         }
 

@@ -114,7 +114,7 @@ impl<'c> CheckedCopy<'c> {
     /// True if an operator has approved the removal of the copy's records, up to end offsets that
     /// cover everything read so far.
     pub(super) fn is_approved(&self) -> bool {
-        let Context { states, mirror, .. } = self.context;
+        let (states, mirror) = (&self.context.states, &self.context.mirror);
         let note = states
             .model()
             .note(&NoteKind::RepairAllowed.of(mirror, &self.topic));
@@ -158,7 +158,7 @@ impl<'c> CheckedCopy<'c> {
     /// Writes `kept` to the state topic. Fails if the topic is no longer marked as deleted or
     /// recreated there, or if this process no longer coordinates the mirror.
     pub(super) async fn store(&mut self) -> Result<(), StepError> {
-        let Context { states, mirror, .. } = self.context;
+        let (states, mirror) = (&self.context.states, &self.context.mirror);
         let topic = Arc::clone(&self.topic);
         let note = self.note;
         let kept = self.kept.clone();

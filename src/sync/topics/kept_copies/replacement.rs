@@ -32,7 +32,6 @@ use truemirror_domain::state_topic::unmirrored::{
     CopyRescue, OldRecords, Outlook, UnmirroredCause,
 };
 use truemirror_domain::topics::replication::Replication;
-use truemirror_domain::topics::rescue::next_rescue_topic;
 use truemirror_kafka::admin::replication::{choose_replication_factor, replication_factor_of};
 use truemirror_rescue::{Rescue, RescueError, RescueParts};
 use truemirror_verify::PARTITIONS_AT_ONCE;
@@ -42,7 +41,7 @@ use super::proof::{FreshFacts, delete};
 use crate::topics::context::Context;
 use crate::topics::describe::{at_destination, count};
 use crate::topics::repair::recreate::LATE_REQUEST_WAIT;
-use crate::topics::repair::rescue::rescue_error;
+use crate::topics::repair::rescue::{name_rescue_topic, open_protected, rescue_error};
 use crate::topics::step_error::StepError;
 
 /// Saves and deletes the old copy of `topic`. If anything has changed since it was found ready for
@@ -144,10 +143,7 @@ async fn save_and_delete(context: &Context, copy: &mut CheckedCopy<'_>) -> Resul
 /// expires. The other gets those from the first record of a client on, and stays.
 async fn save_records(context: &Context, copy: &mut CheckedCopy<'_>) -> Result<(), StepError> {
     // The names are stored first, so that another process continues with the same topics.
-    let names = match copy.kept.rescue.clone() {
-        Some(names) => names,
-        None => name_rescue_topics(context, &copy.topic),
-    };
+    let names = name_rescue_topics(context, &copy.topic, copy.kept.rescue.clone()).await?;
     copy.kept.rescue = Some(names.clone());
     copy.store().await?;
 
@@ -169,22 +165,21 @@ async fn save_records(context: &Context, copy: &mut CheckedCopy<'_>) -> Result<(
     save_offsets(context, copy, &names.own_records, own_offsets).await
 }
 
-fn name_rescue_topics(context: &Context, topic: &str) -> CopyRescue {
-    let now_ms = (context.wall_clock_ms)();
-    let destination = context.destination.leaders();
-    let mut taken: Vec<_> = context
-        .states
-        .model()
-        .old_records(&context.mirror)
-        .into_keys()
-        .collect();
-    taken.extend(destination.topics.keys().cloned());
+async fn name_rescue_topics(
+    context: &Context,
+    topic: &Arc<str>,
+    begun: Option<CopyRescue>,
+) -> Result<CopyRescue, StepError> {
+    let (old, own) = begun
+        .map(|names| (names.old_records, names.own_records))
+        .unzip();
+    let noted = context.states.model().old_records(&context.mirror);
 
-    let old_records = next_rescue_topic(topic, now_ms, &taken);
-    CopyRescue {
-        own_records: next_rescue_topic(topic, now_ms, [&old_records]),
+    let old_records = name_rescue_topic(context, topic, old, noted.keys()).await?;
+    Ok(CopyRescue {
+        own_records: name_rescue_topic(context, topic, own, [&old_records]).await?,
         old_records,
-    }
+    })
 }
 
 /// Saves the records at these offsets to `rescue_topic`, which is created only if there are any.
@@ -200,9 +195,9 @@ async fn save_offsets(
     }
 
     let topic = &copy.topic;
-    let step_error = |error| rescue_error(context, topic, rescue_topic, error);
+    let step_error = |error| rescue_error(context, rescue_topic, error);
     let parts = rescue_parts(context, copy, rescue_topic).await?;
-    let rescue = Rescue::new(parts).map_err(step_error)?.without_original();
+    let rescue = open_protected(context, parts).await?.without_original();
 
     let saves = stream::iter(offsets).map(|(index, range)| save_partition(&rescue, index, range));
     let saved: Result<Vec<_>, _> = saves

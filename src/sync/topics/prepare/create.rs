@@ -22,6 +22,7 @@ use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::own_configs;
+use super::privacy::{Existing, protect};
 use crate::topics::context::Context;
 use crate::topics::describe::{
     at_destination, at_source, count, destination_defaults, source_configs, wait_for_leaders,
@@ -147,6 +148,12 @@ pub(crate) async fn create(
     if is_failed_over && at_destination(context, topic).await?.is_some() {
         return Err(created_by_clients());
     }
+
+    let existing = match &record {
+        Some(record) if record.recreating.is_some() => Existing::Deleted,
+        _ => Existing::Nothing,
+    };
+    Box::pin(protect(context, topic, existing)).await?;
 
     let mut kept = own_configs::recorded(context, &record.unwrap_or_default().restored_configs);
     own_configs::fit(context, &connection, &wanted.topic, &mut kept).await;

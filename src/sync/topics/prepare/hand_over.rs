@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::{info, warn};
-use truemirror_coordinator::Earlier;
 use truemirror_domain::access::acls::{AclRule, Operation};
 use truemirror_domain::access::authorizer::EVERYBODY;
 use truemirror_domain::shard::FenceChange;
@@ -23,7 +22,6 @@ use truemirror_domain::topics::write_fence::{
 };
 
 use crate::access::acl_error::AclError;
-use crate::access::denials::Denials;
 use crate::jobs::polls::{PAUSES, Polls};
 use crate::topics::context::Context;
 use crate::topics::step_error::StepError;
@@ -34,25 +32,8 @@ const DEADLINE: Duration = Duration::from_secs(30);
 
 type Records = BTreeMap<Arc<str>, TopicValue>;
 
-fn denials(context: &Context) -> Denials<'_> {
-    Denials {
-        cluster: &context.destination,
-        timeout: context.request_timeout,
-    }
-}
-
-/// Calls `read` with a view of the state topics of both clusters.
-fn with_both_states<T>(context: &Context, read: impl FnOnce(Earlier<'_>) -> T) -> T {
-    let destination = context.destination.cluster_id();
-    read(Earlier {
-        mirror: &context.mirror,
-        here: context.states.model(),
-        there: context.upstream.model().zip(destination.as_ref()),
-    })
-}
-
 fn is_fenced(context: &Context, topic: &Arc<str>) -> bool {
-    with_both_states(context, |both| both.has_write_fence(topic))
+    context.ask_earlier(|both| both.has_write_fence(topic))
 }
 
 /// Takes over the fence of this topic, if it has one. The same requests take over the fences of all
@@ -73,7 +54,7 @@ pub(crate) async fn take_over(context: &Context, topic: &Arc<str>) -> Result<(),
     let mut is_stopped = false;
     let (_, records) = states.records_here(mirror).await?;
     for (name, record) in records {
-        let fence = with_both_states(context, |both| both.fence_to_take(&name, &record));
+        let fence = context.ask_earlier(|both| both.fence_to_take(&name, &record));
         if !may_take_over(&record) {
             is_stopped |= name == *topic;
         } else if is_taking_over(&record) {
@@ -110,13 +91,13 @@ async fn record_as_ours(
     requested: &Arc<str>,
     fences: Vec<(Arc<str>, i64)>,
 ) -> Result<Records, StepError> {
-    let acls = match denials(context).all_acls().await {
+    let acls = match context.destination_denials().all_acls().await {
         Err(AclError::NoAuthorizer(_)) => ClusterAcls::default(),
         acls => acls?,
     };
     let fenced = fences.iter().find(|(topic, _)| acls.has_fence(topic));
     let adopts = match fenced {
-        Some((topic, _)) => denials(context).is_exempt(topic).await?,
+        Some((topic, _)) => context.destination_denials().is_exempt(topic).await?,
         None => false,
     };
 
@@ -208,7 +189,7 @@ async fn replace(context: &Context, topics: Records) -> Result<(), StepError> {
 
     let states = &context.states;
     let mirror = &context.mirror;
-    let denials = denials(context);
+    let denials = context.destination_denials();
     denials.create(&named).await?;
     denials.wait_until_applied(&named).await?;
 

@@ -34,6 +34,7 @@ use truemirror_wire::error_code::ErrorCode;
 use super::compaction::{note_compaction, note_end_of_compaction};
 use super::hand_over::{take_over, wait_for_take_over};
 use super::overrides;
+use super::privacy::{Existing, protect};
 use crate::configs::alter::alter;
 use crate::jobs::polls::{PAUSES, Polls};
 use crate::jobs::source_topics::is_same;
@@ -201,6 +202,9 @@ async fn hold(
     let held = held_configs(&source.effective, &destination.effective);
 
     let record = context.read_record(topic).await?.unwrap_or_default();
+    if record.belongs_to_clients() {
+        Box::pin(protect(context, topic, Existing::Topic)).await?;
+    }
     note_start_of_copy(context, topic, ids, &record, count(&copy)).await?;
     if record.destination_topic_id != ids.destination && !record.restored_configs.is_empty() {
         ensure_restorable(context, &connection, topic).await?;

@@ -7,3 +7,4 @@ pub(super) mod hand_over;
 pub(super) mod hold;
 mod overrides;
 pub(super) mod own_configs;
+mod privacy;

@@ -23,7 +23,8 @@ use truemirror_verify::PARTITIONS_AT_ONCE;
 
 use super::repair_facts::RepairFacts;
 use super::rescue::{
-    interrupted_rescue_topic, new_rescue_topic, open_rescue, record_failover_offsets, rescue_error,
+    continued_early_rescue, interrupted_rescue_topic, name_rescue_topic, open_rescue,
+    record_failover_offsets, rescue_error,
 };
 use crate::topics::context::Context;
 use crate::topics::describe::{at_destination, at_source, count};
@@ -72,9 +73,7 @@ impl<'p> RescuePass<'p> {
     ) -> Result<Self, StepError> {
         let copy = subject.topics.destination;
         let mut rescues = context.states.early_rescues(&context.mirror).await?;
-        let running = rescues
-            .iter()
-            .find(|(_, rescue)| rescue.can_continue(copy.topic_id, count(copy)));
+        let running = continued_early_rescue(&subject, &rescues);
         let mut rescue_topic = running.map(|(name, _)| Arc::clone(name));
 
         // Reuse the rescue topic of an interrupted repair only if repairs recreate the topic. An
@@ -86,7 +85,7 @@ impl<'p> RescuePass<'p> {
             rescue_topic = interrupted.filter(|name| !rescues.contains_key(name));
         }
         let rescue_topic =
-            rescue_topic.unwrap_or_else(|| new_rescue_topic(context, subject.name, &rescues));
+            name_rescue_topic(context, subject.name, rescue_topic, rescues.keys()).await?;
 
         // If somebody has deleted the rescue topic, the rescue starts over.
         let has_records = rescues
@@ -185,7 +184,7 @@ impl<'p> RescuePass<'p> {
         let mut outcome = Ok(());
         for (index, end, saved_end) in saves {
             let saved = saved_end
-                .map_err(|error| rescue_error(context, topic, &self.rescue_topic, error))
+                .map_err(|error| rescue_error(context, &self.rescue_topic, error))
                 .and_then(|saved_end| self.note_saved(index, saved_end, end));
             outcome = outcome.and(saved);
         }
@@ -236,7 +235,7 @@ impl<'p> RescuePass<'p> {
     }
 
     async fn record_progress(&self) -> Result<(), StepError> {
-        let Context { states, mirror, .. } = self.context;
+        let (states, mirror) = (&self.context.states, &self.context.mirror);
         let rescue_topic = Arc::clone(&self.rescue_topic);
         let progress = self.progress.clone();
         let noting = states.decide(mirror, move |draft, mirror| {

@@ -17,8 +17,7 @@ use truemirror_domain::state_topic::early_rescue::{EarlyRescue, EarlyRescues};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::rescue::next_rescue_topic;
-use truemirror_domain::topics::rescue::rescue_prefix;
+use truemirror_domain::topics::rescue::{RESCUE_PREFIX, next_rescue_topic, rescue_time};
 use truemirror_kafka::cluster::tools::PREFIXED;
 use truemirror_removal::Subject;
 use truemirror_rescue::{Rescue, RescueError, RescueParts};
@@ -32,6 +31,8 @@ use crate::topics::step_error::{StepError, refused};
 /// Once a rescue has run this long, it counts as working. The error of an earlier attempt is then
 /// removed from the reasons that the partitions show.
 const UNDER_WAY: Duration = Duration::from_secs(3);
+
+const UNSAVED: &str = "the records that only the destination has are not saved yet";
 
 /// The records to save.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +56,7 @@ pub(crate) async fn save_records(
     let (RescueScope::Topic(starts) | RescueScope::From(starts)) = scope;
     let rescue_topic = choose_rescue_topic(context, subject, record, starts).await?;
     let rescue = open_rescue(context, subject, &rescue_topic).await?;
-    let step_error = |error| rescue_error(context, topic, &rescue_topic, error);
+    let step_error = |error| rescue_error(context, &rescue_topic, error);
 
     let goes_on = async {
         sleep(UNDER_WAY).await;
@@ -95,7 +96,35 @@ pub(crate) async fn open_rescue(
         replication_factor: subject.rescue_replication_factor().await?,
         ..subject.rescue_parts(Arc::clone(rescue_topic), context.wall_clock_ms)
     };
-    Rescue::new(parts).map_err(|error| rescue_error(context, subject.name, rescue_topic, error))
+    open_protected(context, parts).await
+}
+
+/// Begins a rescue, once its topic would be as private as the topic whose records it gets.
+pub(crate) async fn open_protected(
+    context: &Context,
+    parts: RescueParts,
+) -> Result<Rescue, StepError> {
+    let name = Arc::clone(&parts.rescue_topic);
+    let topic = Arc::clone(&parts.topic);
+    let protecting = context.protect_rescue_topic(&topic, &name);
+    if !has_old_name(&name) && !Box::pin(protecting).await? {
+        return Err(StepError::refusal(format!(
+            "{UNSAVED}: others could read them in the rescue topic {name}. No ACL may allow all \
+             users to read it, and truemirror needs one; {}",
+            grant(context)
+        )));
+    }
+    Rescue::new(parts).map_err(|error| rescue_error(context, &name, error))
+}
+
+fn has_old_name(rescue_topic: &str) -> bool {
+    !rescue_topic.starts_with(RESCUE_PREFIX)
+}
+
+fn grant(context: &Context) -> String {
+    let resource = [["--topic", RESCUE_PREFIX], PREFIXED].concat();
+    let tools = context.destination.tools();
+    tools.remedy(&["Create", "Write", "Read"], &resource)
 }
 
 /// Records the offsets at which the failover ended mirroring in the other direction. They are
@@ -134,21 +163,32 @@ async fn choose_rescue_topic(
     record: &TopicValue,
     starts: &[(i32, i64)],
 ) -> Result<Arc<str>, StepError> {
-    if let Some(name) = interrupted_rescue_topic(context, subject, record).await? {
-        return Ok(name);
+    let rescues = context.states.early_rescues(&context.mirror).await?;
+    let mut begun = interrupted_rescue_topic(context, subject, record).await?;
+    if begun.is_none()
+        && let Some((name, early)) = continued_early_rescue(subject, &rescues)
+        && !begins_earlier(subject, starts, early).await?
+    {
+        begun = Some(Arc::clone(name));
     }
 
-    let copy = subject.topics.destination;
-    let rescues = context.states.early_rescues(&context.mirror).await?;
-    let early = rescues
-        .iter()
-        .find(|(_, early)| early.can_continue(copy.topic_id, count(copy)));
-    let name = match early {
-        Some((name, early)) if !begins_earlier(subject, starts, early).await? => Arc::clone(name),
-        _ => new_rescue_topic(context, subject.name, &rescues),
-    };
-    record_name(context, subject.name, Some(Arc::clone(&name))).await?;
+    let name = name_rescue_topic(context, subject.name, begun, rescues.keys()).await?;
+    if record.rescue_topic.as_ref() != Some(&name) {
+        record_name(context, subject.name, Some(Arc::clone(&name))).await?;
+    }
     Ok(name)
+}
+
+/// The newest early rescue of the topic that can take further records.
+pub(crate) fn continued_early_rescue<'r>(
+    subject: &Subject<'_>,
+    rescues: &'r EarlyRescues,
+) -> Option<(&'r Arc<str>, &'r EarlyRescue)> {
+    let copy = subject.topics.destination;
+    let fitting = rescues
+        .iter()
+        .filter(|(_, early)| early.can_continue(copy.topic_id, count(copy)));
+    fitting.max_by_key(|(name, _)| rescue_time(name))
 }
 
 /// The recorded rescue topic, unless partitions have been added since its rescue was interrupted.
@@ -160,9 +200,13 @@ pub(crate) async fn interrupted_rescue_topic(
     let Some(name) = &record.rescue_topic else {
         return Ok(None);
     };
-    let existing = at_destination(context, name).await?;
-    let fits =
-        existing.is_none_or(|existing| count(&existing) >= count(subject.topics.destination));
+    // A listing also works without the grant on the rescue topics, which a later step asks for.
+    let listing = context.requests.listing(&context.destination).await?;
+    let wanted = count(subject.topics.destination);
+    let fits = listing
+        .topics
+        .get(name)
+        .is_none_or(|existing| count(existing) >= wanted);
     Ok(fits.then(|| Arc::clone(name)))
 }
 
@@ -181,19 +225,29 @@ async fn begins_earlier(
     }))
 }
 
-/// A name that sorts after all existing and all reserved rescue topics of `topic`.
-pub(crate) fn new_rescue_topic(
+/// Returns the name of a rescue that has `begun`, unless that would create a topic under an old
+/// name. Otherwise returns a new name, later than those of all existing and `reserved` rescue topics
+/// of `topic`. Both clusters are listed for that, because the hosts' clocks may disagree.
+pub(crate) async fn name_rescue_topic(
     context: &Context,
-    topic: &str,
-    reserved: &EarlyRescues,
-) -> Arc<str> {
-    let (source, destination) = (context.source.leaders(), context.destination.leaders());
+    topic: &Arc<str>,
+    begun: Option<Arc<str>>,
+    reserved: impl IntoIterator<Item = &Arc<str>>,
+) -> Result<Arc<str>, StepError> {
+    let taken = Vec::from_iter(reserved.into_iter().cloned().chain(begun.clone()));
+    if let Some(name) = begun.clone().filter(|name| !has_old_name(name)) {
+        return Ok(name);
+    }
+
+    let (source, destination) = tokio::try_join!(
+        context.requests.listing(&context.source),
+        context.requests.listing(&context.destination)
+    )?;
     let existing = source.topics.keys().chain(destination.topics.keys());
-    next_rescue_topic(
-        topic,
-        (context.wall_clock_ms)(),
-        existing.chain(reserved.keys()),
-    )
+    let next = next_rescue_topic(topic, (context.wall_clock_ms)(), existing.chain(&taken));
+    Ok(begun
+        .filter(|name| destination.topics.contains_key(name))
+        .unwrap_or(next))
 }
 
 async fn save(rescue: &Rescue, scope: RescueScope<'_>) -> Result<u64, RescueError> {
@@ -219,20 +273,10 @@ async fn record_name(
 
 /// Converts the error of a rescue into one that tells the operator why the topic is not repaired
 /// yet, and what to do.
-pub(crate) fn rescue_error(
-    context: &Context,
-    topic: &str,
-    rescue_topic: &str,
-    error: RescueError,
-) -> StepError {
-    const UNSAVED: &str = "the records that only the destination has are not saved yet";
+pub(crate) fn rescue_error(context: &Context, rescue_topic: &str, error: RescueError) -> StepError {
     let tools = context.destination.tools();
-    let prefix = rescue_prefix(topic);
     let denied = || {
-        let permissions = tools.remedy(
-            &["Create", "Write", "Read"],
-            &[["--topic", &prefix], PREFIXED].concat(),
-        );
+        let permissions = grant(context);
         StepError::refusal(format!(
             "{UNSAVED}: a permission on the rescue topic {rescue_topic} is missing; {permissions}"
         ))

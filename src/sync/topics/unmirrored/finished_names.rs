@@ -96,7 +96,7 @@ fn due_steps(
 }
 
 async fn take_steps(context: &Context, steps: BTreeMap<Arc<str>, Step>) -> Result<(), StepError> {
-    let Context { states, mirror, .. } = context;
+    let (states, mirror) = (&context.states, &context.mirror);
     let mut notes = Vec::new();
     let mut new_topics = Vec::new();
     for (topic, step) in steps {

@@ -157,7 +157,7 @@ fn update_topic_notes(
 
     let context = Arc::clone(context);
     Some(Effect::run(async move {
-        let Context { states, mirror, .. } = &*context;
+        let (states, mirror) = (&context.states, &context.mirror);
         let now_ms = (context.wall_clock_ms)();
         let written = tokio::try_join!(
             states.decide(mirror, move |draft, mirror| draft

@@ -255,6 +255,8 @@ async fn granting_each_reported_permission_on_the_destination_resumes_mirroring(
     case.fails("CreateTopics").await;
     case.fails("--operation Create ").await;
     grant(of_topic, CREATE).await;
+    case.fails("DescribeAcls").await;
+    grant((CLUSTER, "kafka-cluster", LITERAL), acls::DESCRIBE).await;
     case.fails("AlterConfigs").await;
     grant(of_topic, ALTER_CONFIGS).await;
     case.mirrors().await;
