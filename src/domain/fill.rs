@@ -93,7 +93,8 @@ pub enum FillStage {
     /// The log has no such fillers.
     #[default]
     None,
-    /// A gap is being filled like a lead-in, with empty records that a trim then removes.
+    /// A gap is being filled like a lead-in, with empty records that a trim then removes. A lead-in
+    /// has this stage only if it needs a read fence.
     Gap,
     /// Holes are filled in bulk.
     Filling,

@@ -54,6 +54,8 @@ pub(crate) enum PartitionAction {
     AllowHoldAgain,
     /// Find the consumer groups that read destination topics with a gap.
     ReadGroups,
+    /// Find out who could see the fillers of the initial sync.
+    ReadAudience,
     ReadWatermark,
     /// Advance the destination's log start offset with DeleteRecords.
     Trim,

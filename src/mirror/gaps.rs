@@ -53,7 +53,7 @@ impl Gaps {
 
         let concerned = partitions
             .sorted()
-            .filter(|partition| partition.is_at_gap() || partition.gap().reader().is_some());
+            .filter(|partition| partition.is_at_gap() || partition.gap.reader().is_some());
 
         let keys: Vec<_> = concerned.map(Partition::key).collect();
         let now = Instant::now();
@@ -62,7 +62,7 @@ impl Gaps {
             let reader = partition
                 .is_at_gap()
                 .then(|| reader_of(&partition.name().topic, readers));
-            let was_read = partition.gap().reader().is_some_and(is_reading);
+            let was_read = partition.gap.reader().is_some_and(is_reading);
             if was_read && reader == Some(Reader::Nobody) && is_mirroring(partition) {
                 // The last group has stopped reading, so interrupt the slow fill with control
                 // records and let the fast method take over. The partitions of a broker share one
@@ -73,7 +73,7 @@ impl Gaps {
                 });
             }
 
-            partition.gap_mut().set_reader(reader, now);
+            partition.gap.set_reader(reader, now);
             effects.schedule(partition.key(), PartitionAction::Append);
         });
     }
@@ -94,12 +94,12 @@ fn is_reading(reader: &Reader) -> bool {
 
 fn is_mirroring(partition: &Partition) -> bool {
     matches!(partition.state(), State::Copying { .. })
-        && partition.recorded().value().state == PartitionState::Mirroring
+        && partition.recorded.value().state == PartitionState::Mirroring
 }
 
 /// Rechecks the consumer groups while one of them forces a gap to be filled slowly.
 pub(super) fn tick(partition: &Partition, now: Instant, effects: &mut Effects) {
-    let gap = partition.gap();
+    let gap = &partition.gap;
     if gap.reader().is_some_and(is_reading) && gap.is_outdated(now) {
         effects.schedule(partition.key(), PartitionAction::ReadGroups);
     }
@@ -117,7 +117,7 @@ pub(crate) fn delays_appends(
     if partition.state().lead_in().is_some() {
         // The source's log start offset may have advanced, which widens the gap. The wider gap must
         // be saved in the state topic before it is filled.
-        return stage == FillStage::Gap && partition.recorded().may_lack_gap();
+        return stage == FillStage::Gap && partition.recorded.may_lack_gap();
     }
 
     if stage == FillStage::Gap {
@@ -134,11 +134,11 @@ pub(crate) fn delays_appends(
     }
 
     // Wait for the pending write to the state topic, which may be the one that sets the stage.
-    if !partition.recorded().is_settled() {
+    if !partition.recorded.is_settled() {
         return true;
     }
 
-    let gap = partition.gap();
+    let gap = &partition.gap;
     match gap.reader() {
         Some(reader) if is_reading(reader) => return false,
         Some(_) if !gap.is_outdated(Instant::now()) => {}
@@ -152,7 +152,7 @@ pub(crate) fn delays_appends(
     // empty records.
     let state = partition.state();
     let recorded = PartitionState::Mirroring;
-    let is_trimmed = state.wanted_start(partition.logs(), recorded).is_none();
+    let is_trimmed = state.wanted_start(&partition.logs, recorded).is_none();
     match state.trim() {
         Trim::Refused { .. } => return false,
         Trim::InFlight => {}
@@ -175,7 +175,7 @@ pub(super) fn finish(partition: &mut Partition, cx: &Context, effects: &mut Effe
         return;
     }
 
-    let logs = partition.logs();
+    let logs = &partition.logs;
     if logs.destination_start >= logs.source_start {
         partition.write_fill_stage(FillStage::None, cx, effects);
     } else {
@@ -198,11 +198,11 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
     let topic_id = cx.parts.destination.leaders().topic_id(&name.topic);
     if compare_topic_ids(mirrored_id, Some(topic_id), 0) != TopicIdentity::Same {
         // The destination topic has been deleted or replaced, so the empty records are gone.
-        partition.gap_mut().set_own_end(OwnEnd::Unread);
+        partition.gap.set_own_end(OwnEnd::Unread);
         return partition.write_fill_stage(FillStage::None, cx, effects);
     }
 
-    match (partition.gap().own_end(), partition.destination().broker()) {
+    match (partition.gap.own_end(), partition.destination.broker()) {
         (OwnEnd::Found { log_end, .. }, _) if log_end == end => {
             if partition.start_after_gap().is_none() {
                 partition.write_fill_stage(FillStage::None, cx, effects);
@@ -210,8 +210,8 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
         }
         (OwnEnd::Reading, _) | (_, None) => {}
         (_, Some(broker)) => {
-            partition.gap_mut().set_own_end(OwnEnd::Reading);
-            let range = partition.recorded().value().adopted_end.max(0)..end;
+            partition.gap.set_own_end(OwnEnd::Reading);
+            let range = partition.recorded.value().adopted_end.max(0)..end;
             let key = partition.key();
             let TimedCluster { cluster, timeout } = cx.destination();
             effects.send(async move {
@@ -291,5 +291,5 @@ pub(super) fn own_end_read(
             OwnEnd::Unread
         }
     };
-    partition.gap_mut().set_own_end(own_end);
+    partition.gap.set_own_end(own_end);
 }

@@ -18,6 +18,7 @@
 
 mod admission;
 mod append;
+mod audience;
 mod bulk;
 mod changes;
 mod compare;
@@ -59,6 +60,7 @@ use truemirror_domain::partition::{Event, State};
 use truemirror_domain::side::{BySide, Side};
 
 use self::append::{Appenders, Markers, OverlappedMarkers, Reads, StuckWatermarks};
+use self::audience::Audiences;
 use self::bulk::BulkFills;
 use self::changes::Changes;
 use self::compare::{Aligner, Verifier};
@@ -114,6 +116,7 @@ struct Mirror {
     verifier: Verifier,
     retention: Trimmer,
     gaps: Gaps,
+    audiences: Audiences,
     bulks: BulkFills,
     stops: Stops,
     takeovers: Takeovers,
@@ -161,6 +164,7 @@ impl Mirror {
             verifier: Verifier::default(),
             retention: Trimmer::default(),
             gaps: Gaps::default(),
+            audiences: Audiences::default(),
             bulks: BulkFills::default(),
             stops: Stops::default(),
             config_holds: ConfigHolds::default(),
@@ -428,6 +432,7 @@ impl Mirror {
             PartitionAction::HoldConfigs => self.config_holds.request(&partition.name().topic, cx),
             PartitionAction::AllowHoldAgain => self.config_holds.forget(&partition.name().topic),
             PartitionAction::ReadGroups => self.gaps.read_groups(cx, effects),
+            PartitionAction::ReadAudience => self.audiences.read(cx, effects),
             PartitionAction::ReadWatermark => {
                 self.reads.read_watermarks(partitions, &[key], cx, effects)
             }
@@ -600,6 +605,10 @@ impl Mirror {
                 &destination_high_watermarks,
                 effects,
             ),
+            Response::Audience { acls, subscribers } => {
+                self.audiences
+                    .responded(&acls, &subscribers, partitions, cx, effects)
+            }
             Response::Readers(readers) => self.gaps.groups_read(&readers, partitions, effects),
             Response::ShareGroups(search) => {
                 effects.wake_in(search.pause(), Timer::ShareGroups(search.side));
@@ -733,9 +742,7 @@ impl Mirror {
                 partition.on(Event::RetryDue, cx, effects)
             }),
             Timer::EndDelay(key) => {
-                partitions.each(&[key], |partition| {
-                    partition.source_mut().set_delayed(false)
-                });
+                partitions.each(&[key], |partition| partition.source.set_delayed(false));
                 effects.schedule(key, PartitionAction::Fetch);
             }
             Timer::OldLeader(key, position_id) => {
@@ -820,11 +827,11 @@ impl Mirror {
         partitions.each(keys, |partition| {
             partition.free_stalled_queue(now);
             gaps::tick(partition, now, effects);
-            let unconfirmed_since = partition.source().unconfirmed_since();
+            let unconfirmed_since = partition.source.unconfirmed_since();
             partition.on(Event::SourceLeader { unconfirmed_since }, cx, effects);
             // Retry filling offsets that have no record on the source. The process may not have
             // been allowed to fill them earlier.
-            if partition.queue().next_hole().is_some() || partition.state().lead_in().is_some() {
+            if partition.queue.next_hole().is_some() || partition.state().lead_in().is_some() {
                 effects.schedule(partition.key(), PartitionAction::Append);
             }
         });

@@ -16,6 +16,7 @@ use truemirror_domain::partition::{BulkRequestError, Checked, SourceEnds, Undeci
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::values::PartitionValue;
 use truemirror_domain::status::OpenTransaction;
+use truemirror_domain::topics::write_fence::ClusterAcls;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition};
 use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::consumer_groups::readers::{Readers, ReadersError};
@@ -101,6 +102,12 @@ pub(crate) enum Response {
     },
     /// The consumer groups that read the destination's topics.
     Readers(Result<Readers, ReadersError>),
+    /// The facts of the destination that say who could see fillers.
+    Audience {
+        /// Empty if they cannot be listed, for example without an authorizer.
+        acls: ClusterAcls,
+        subscribers: Result<Readers, ReadersError>,
+    },
     ShareGroups(Search),
     OwnEnd {
         key: PartitionKey,

@@ -57,7 +57,7 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
     let name = partition.name();
     let topic = cx.parts.states.model().topic(&cx.name, &name.topic);
     let is_added = topic.is_some_and(|topic| topic.has_added(name.partition));
-    let is_new = partition.recorded().is_new() && !is_added;
+    let is_new = partition.recorded.value().is_new() && !is_added;
     let limit = cx.parts.config.fill.prefix_limit;
     // With the `takeover` method, truemirror skips the lead-in. That costs the same for any size,
     // so `prefix_limit` does not apply.
@@ -66,9 +66,9 @@ pub(crate) fn begin(partition: &mut Partition, cx: &Context, effects: &mut Effec
 
     let state = partition.state();
     let beginning = if is_gap {
-        state.beginning_in_gap(cursor, partition.logs())
+        state.beginning_in_gap(cursor, &partition.logs)
     } else {
-        state.beginning(cursor, partition.logs(), is_new)
+        state.beginning(cursor, &partition.logs, is_new)
     };
 
     match beginning {
@@ -139,7 +139,7 @@ pub(crate) fn trim(
 ) {
     let mut trims: BTreeMap<BrokerId, Vec<TrimRequest>> = BTreeMap::new();
     partitions.each(keys, |partition| {
-        if let Some(broker) = partition.destination().broker()
+        if let Some(broker) = partition.destination.broker()
             && let Some((target, clearance)) = partition.trim_target(cx)
             && let Some(start) = partition.raise_start(target)
         {
@@ -227,7 +227,7 @@ impl Trimmer {
                 if lead_in.is_some_and(|lead_in| start >= lead_in.end_offset) {
                     self.denied.remove(topic);
                 }
-                partition.logs_mut().destination_start = Some(start);
+                partition.logs.destination_start = Some(start);
                 Event::Trimmed(start)
             }
             Err(Some(PartitionError::Refused {
@@ -268,7 +268,7 @@ impl Trimmer {
 pub(crate) fn read_bounds(partitions: &Partitions, cx: &Context, effects: &mut Effects) {
     let mut by_broker: FxHashMap<BrokerId, Vec<_>> = FxHashMap::default();
     for partition in partitions.iter().filter(|partition| partition.is_copied()) {
-        if let Some(broker) = partition.destination().broker() {
+        if let Some(broker) = partition.destination.broker() {
             by_broker
                 .entry(broker)
                 .or_default()
@@ -308,10 +308,10 @@ pub(crate) fn bounds_read(
     foreign_writes::end_read(partition, high_watermark, cx, effects);
     partition.review_source_retention(cx);
 
-    if !partition.logs().seems_deleted_by_others(start) {
-        let source_start = partition.logs().source_start;
+    if !partition.logs.seems_deleted_by_others(start) {
+        let source_start = partition.logs.source_start;
         compare_starts(partition, start, source_start, cx, effects);
-    } else if let Some(broker) = partition.source().broker() {
+    } else if let Some(broker) = partition.source.broker() {
         let TimedCluster { cluster, timeout } = cx.source();
         let (tag, name) = partition.target();
         effects.send_for(tag, async move {
@@ -340,7 +340,7 @@ pub(crate) fn compare_starts(
 
     // The destination's records are deleted up to `source_start`. So this read raises it only as
     // far as the destination's own start; only a Fetch response may raise it further.
-    let logs = partition.logs_mut();
+    let logs = &mut partition.logs;
     logs.source_start = logs.source_start.max(source_start.min(Some(start)));
 
     // Some missing records are expected. The destination's own retention applies until truemirror
@@ -373,7 +373,7 @@ pub(crate) fn find_missed_deletions(
 
     partitions.each(&keys, |partition| {
         let name = partition.name();
-        let recorded = partition.recorded();
+        let recorded = &partition.recorded;
         let labels = [&*cx.name, &name.topic, &name.partition.to_string()];
         let gauge = cx.parts.metrics.uncertain.with_label_values(&labels);
         gauge.set(i64::from(

@@ -89,7 +89,7 @@ impl StateReader {
                 partition.on(Event::Desired(desired), cx, effects);
             }
 
-            let recorded = partition.recorded_mut();
+            let recorded = &mut partition.recorded;
             if let Some(stored) = stored
                 && !recorded.is_writing()
                 && stored.state_epoch > recorded.value().state_epoch

@@ -56,13 +56,13 @@ impl StateWriter {
         let mut writes = Vec::new();
         self.due.retain(|key| {
             let partition = partitions.get_mut(*key);
-            let Some(partition) = partition.filter(|partition| !partition.recorded().is_writing())
+            let Some(partition) = partition.filter(|partition| !partition.recorded.is_writing())
             else {
                 return false;
             };
 
             let must_wait = writes.len() >= WRITES_TOGETHER || !cx.ownership.owns(partition.name());
-            if !must_wait && let Some(write) = partition.recorded_mut().begin_write() {
+            if !must_wait && let Some(write) = partition.recorded.begin_write() {
                 sent_writes.push((*key, write.clone()));
                 writes.push((partition.state_key(cx), write));
             }
@@ -99,7 +99,7 @@ impl StateWriter {
     ) {
         match response {
             Ok(Ok(state_epoch)) => {
-                partition.recorded_mut().accepted(&write, state_epoch);
+                partition.recorded.accepted(&write, state_epoch);
 
                 // Entering LOG_TRUNCATION normally means that mirroring starts afresh, so no
                 // Produce request of another process can be under way. The exception is a partition
@@ -109,7 +109,7 @@ impl StateWriter {
                 if write.state == Some(PartitionState::LogTruncation)
                     && !partition.fill_stage().needs_cleaner()
                 {
-                    *partition.late_requests_mut() = LateRequests::for_first_owner();
+                    partition.late_requests = LateRequests::for_first_owner();
                 }
 
                 self.wake(partition.key());
@@ -122,7 +122,7 @@ impl StateWriter {
                     %refusal,
                     "state not written, reading it again"
                 );
-                partition.recorded_mut().refused(&write);
+                partition.recorded.refused(&write);
                 request_state(partition, None, cx, effects);
             }
             Err(unavailable) => {
@@ -132,7 +132,7 @@ impl StateWriter {
                     %unavailable,
                     "state not written yet"
                 );
-                partition.recorded_mut().postponed(write);
+                partition.recorded.postponed(write);
                 effects.wake_in(RETRY_PAUSE, Timer::WriteState(partition.key()));
             }
         }
@@ -150,7 +150,7 @@ impl StateWriter {
             return request_state(partition, Some(RETRY_PAUSE), cx, effects);
         };
 
-        partition.recorded_mut().read(state.unwrap_or_default());
+        partition.recorded.read(state.unwrap_or_default());
         self.wake(partition.key());
         partition.on(Event::Read, cx, effects);
         effects.schedule(partition.key(), PartitionAction::Reconcile);

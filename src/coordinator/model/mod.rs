@@ -633,6 +633,18 @@ impl ReadModel {
             .collect()
     }
 
+    /// The topics in which the initial sync has a fill stage.
+    pub fn topics_with_fillers(&self, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
+        let shards = self.read();
+        let partitions = shards
+            .iter()
+            .flat_map(|shard| shard.shown().partitions_of(mirror));
+        partitions
+            .filter(|(_, value)| value.fill_stage != FillStage::None && value.is_new())
+            .map(|(key, _)| Arc::clone(&key.partition.topic))
+            .collect()
+    }
+
     /// Returns the topics whose configs must change because of a fill. Each topic needs either the
     /// configs for the returned stage of the fill, or its usual configs back. A stopped topic is
     /// not listed for the latter, because stopping it restores them.

@@ -60,19 +60,6 @@ impl Recorded {
         self.value.state == state && self.is_settled()
     }
 
-    /// True if the partition has never been mirrored in this topic, so that no consumer expects its
-    /// records there yet.
-    pub fn is_new(&self) -> bool {
-        let state = match self.value.state {
-            PartitionState::Failed => self.value.previous_state,
-            state => state,
-        };
-        matches!(
-            state,
-            PartitionState::Unknown | PartitionState::LogTruncation
-        )
-    }
-
     /// Returns the known data loss of the partition, whether or not it is in the state topic yet.
     pub fn data_loss(&self) -> DataLoss {
         let queued = self.queued.as_ref().and_then(|write| write.data_loss);

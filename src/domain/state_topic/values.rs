@@ -314,6 +314,19 @@ impl PartitionValue {
         }
     }
 
+    /// True if the partition has never been mirrored in this topic, so that no consumer expects its
+    /// records there yet.
+    pub fn is_new(&self) -> bool {
+        let state = match self.state {
+            PartitionState::Failed => self.previous_state,
+            state => state,
+        };
+        matches!(
+            state,
+            PartitionState::Unknown | PartitionState::LogTruncation
+        )
+    }
+
     /// True if the partition is FAILED, and its repair waits for an operator.
     pub fn is_repair_given_up(&self) -> bool {
         let reason = self.reason.as_deref();

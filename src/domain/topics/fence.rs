@@ -19,7 +19,7 @@ pub enum FenceKind {
     ReadOnly,
     /// Denies Write to each producer: `fence_standby`, or the replaced fence of a switch.
     Write,
-    /// Denies Read to each consumer: `shared_address`.
+    /// Denies Read to each consumer: `shared_address`, or the fillers of an initial sync.
     Read,
 }
 

@@ -1,6 +1,7 @@
 //! Computes the *read fence* of a standby: one ACL per consumer principal that denies Read on a
 //! mirrored topic. Without it, consumers that connect through a shared address would stay on the
-//! standby after a switch, where mirroring keeps feeding them.
+//! standby after a switch, where mirroring keeps feeding them. It also hides the fillers of an
+//! initial sync.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,6 +58,19 @@ pub fn consumers(acls: &ClusterAcls, topic: &Arc<str>, exemptions: Exemptions<'_
             && !(exemptions.is_standby_reader)(principal)
     });
     readers
+}
+
+/// Whether a read fence denies all readers of a topic. `None` if it cannot, because the ACLs name no
+/// reader, or allow others too.
+pub fn are_readers_denied(
+    acls: &ClusterAcls,
+    topic: &Arc<str>,
+    exemptions: Exemptions<'_>,
+) -> Option<bool> {
+    let readers = consumers(acls, topic, exemptions);
+    let rules = acls.on_topic(topic);
+    let is_denied = |principal| rules.contains(&&read_denial(topic, principal));
+    (!readers.has_unnamed && !readers.named.is_empty()).then(|| readers.named.iter().all(is_denied))
 }
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ pub(crate) fn failed(
         }
         AppendFailure::Refused { offset, code } => {
             let code = ErrorCode(*code);
-            let message = partition.destination_mut().take_refusal();
+            let message = partition.destination.take_refusal();
             let message = message
                 .map(|message| format!(" ({message})"))
                 .unwrap_or_default();

@@ -18,7 +18,7 @@ const REMEDY: &str = "stop the program that writes to this topic on the destinat
 /// Checks the destination's log end offset. If it is beyond what this process has sent, reads the
 /// producer ID of the first extra record.
 pub(crate) fn end_read(partition: &Partition, end: i64, cx: &Context, effects: &mut Effects) {
-    let is_mirroring = partition.recorded().value().state == PartitionState::Mirroring
+    let is_mirroring = partition.recorded.value().state == PartitionState::Mirroring
         && cx.ownership.owns(partition.name());
     let Some(offset) = partition.machine().cursor() else {
         return;

@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::effects::Effects;
 use crate::memory::Memory;
 use crate::partition::{Partition, Queued};
-use crate::{gaps, takeovers};
+use crate::{audience, gaps, takeovers};
 
 /// Starts filling the next hole of a partition, if the partition is still assigned to this process.
 /// Returns true for the partition's first hole.
@@ -24,11 +24,11 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     // A gap means data loss. Once it is filled, a process that mirrors the partition later could
     // not tell it from a harmless hole. So it must be saved in the state topic first. The next
     // timer tick tries again.
-    let may_fill = cx.ownership.owns(partition.name()) && !partition.recorded().may_lack_gap();
+    let may_fill = cx.ownership.owns(partition.name()) && !partition.recorded.may_lack_gap();
     if !may_fill {
         return false;
     }
-    let Some(hole) = partition.queue().next_hole() else {
+    let Some(hole) = partition.queue.next_hole() else {
         return false;
     };
     if takeovers::delays_appends(partition, cx, effects)
@@ -40,11 +40,11 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
     // Partitions with holes use a separate connection to the leader, so the first hole moves this
     // partition there. Requests on different connections are not ordered, so the leader's log must
     // be read again before the next append.
-    let is_first = partition.destination_mut().add_hole();
+    let is_first = partition.destination.add_hole();
     // Before filling a gap, always check the destination's log (`must_check`). If the leader has
     // lost its last records in an election, the control batch would take one of their offsets. The
     // source has deleted its records up to here, so no later comparison would notice.
-    let is_gap = Some(hole.first_offset) < partition.logs().source_start;
+    let is_gap = Some(hole.first_offset) < partition.logs.source_start;
     // Fill a large hole in parts, so that a faster fill method can take over between them.
     let end_offset = hole
         .end_offset
@@ -71,7 +71,7 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
                  reset a group by time"
             );
         }
-        partition.queue_mut().begin_hole(Instant::now());
+        partition.queue.begin_hole(Instant::now());
     }
     is_first
 }
@@ -87,11 +87,12 @@ pub(super) fn queue_lead_in(
     let Some(lead_in) = partition.state().lead_in() else {
         return;
     };
-    let Some(broker) = partition.destination().broker() else {
+    let Some(broker) = partition.destination.broker() else {
         return;
     };
     if takeovers::delays_appends(partition, cx, effects)
         || gaps::delays_appends(partition, cx, effects)
+        || audience::delays_fillers(partition, cx, effects)
     {
         return;
     }
@@ -99,7 +100,7 @@ pub(super) fn queue_lead_in(
     let config = partition.machine().config();
     let depth = config.max_in_flight;
     let batch_bytes = config.max_batch_bytes;
-    let queue = partition.queue_mut();
+    let queue = &mut partition.queue;
     while queue.len() < depth && queue.reading().offset < lead_in.end_offset {
         let offset = queue.reading().offset;
         match empties.batch(offset, lead_in.end_offset, batch_bytes, FILLER_TIME) {

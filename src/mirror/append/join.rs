@@ -61,13 +61,13 @@ fn is_worth_joining(batch: &RawBatch) -> bool {
 /// The batches at the front of the queue that may be joined now.
 fn joinable(partition: &Partition) -> impl Iterator<Item = &RawBatch> {
     let may_join = partition.state().lead_in().is_none() && partition.machine().may_join();
-    let bounds = match partition.bulk().gate() {
+    let bounds = match partition.bulk.gate() {
         Gate::Bulk(bounds) => Some(bounds),
         Gate::Open | Gate::Shut | Gate::Closing { .. } => None,
     };
     let codec = front(partition).map(|first| first.batch.header.codec_number());
 
-    partition.queue().batches().take_while(move |batch| {
+    partition.queue.batches().take_while(move |batch| {
         may_join
             && is_worth_joining(batch)
             && Some(batch.header.codec_number()) == codec
@@ -78,7 +78,7 @@ fn joinable(partition: &Partition) -> impl Iterator<Item = &RawBatch> {
 }
 
 fn front(partition: &Partition) -> Option<&Queued> {
-    match partition.queue().front()? {
+    match partition.queue.front()? {
         Entry::Batch(first) => Some(first),
         Entry::Hole(_) => None,
     }
@@ -88,7 +88,7 @@ fn front(partition: &Partition) -> Option<&Queued> {
 fn replace(partition: &mut Partition, batch: RawBatch, count: usize, reservation: Reservation) {
     let mut joined = Queued::new(batch, Arc::new(reservation));
     joined.span.batches = u32::try_from(count).unwrap_or(u32::MAX);
-    partition.queue_mut().join(count, joined);
+    partition.queue.join(count, joined);
 }
 
 /// Joins uncompressed batches. There must be free memory for the whole joined batch, because the
@@ -179,7 +179,7 @@ impl Joiner {
         let is_done = matches!(self.stages.remove(&key), Some(JoinStage::Done));
         if first.batch.header.codec() == Ok(Codec::None) {
             copy(partition, memory, lane.key().broker, request_bytes);
-            return partition.queue().next_span();
+            return partition.queue.next_span();
         }
         if is_done || first.span.batches > 1 || joinable(partition).nth(1).is_none() {
             return Some(first.span);
@@ -189,7 +189,7 @@ impl Joiner {
         let cost = self.costs.get(&first.batch.header.codec_number());
         let facts = Facts {
             has_backlog: partition.unfetched() > 0
-                || partition.queue().is_backlog()
+                || partition.queue.is_backlog()
                 || first.reservation.is_backlog(),
             is_destination_busy: lane.in_flight() > 0,
             brokers: self.brokers,
@@ -405,7 +405,7 @@ mod tests {
     fn queue(harness: &mut Harness, key: PartitionKey, codec: Codec, bytes: usize) {
         let partition = harness.partition(key);
         let record = Record {
-            offset: partition.queue().reading().offset,
+            offset: partition.queue.reading().offset,
             timestamp: 0,
             key: None,
             value: Some((0..bytes).map(|_| rand::random::<u8>()).collect()),
@@ -413,7 +413,7 @@ mod tests {
         };
         let options = BatchOptions::plain(codec);
         let batch =
-            encode_raw_batch(&[record], partition.queue().reading().offset, &options).unwrap();
+            encode_raw_batch(&[record], partition.queue.reading().offset, &options).unwrap();
         harness.queue_batch(key, batch);
     }
 
@@ -437,7 +437,7 @@ mod tests {
             joiner.next(partition, memory, &lanes[&at], false, usize::MAX)
         };
         if let Some(span) = next(&mut joiner, harness) {
-            assert_eq!(harness.partition(key).queue().next_span(), Some(span));
+            assert_eq!(harness.partition(key).queue.next_span(), Some(span));
             return span.batches;
         }
         let mirror = &mut harness.mirror;
@@ -462,7 +462,7 @@ mod tests {
             );
         }
         let span = next(&mut joiner, harness).unwrap();
-        assert_eq!(harness.partition(key).queue().next_span(), Some(span));
+        assert_eq!(harness.partition(key).queue.next_span(), Some(span));
         assert!(joiner.stages.is_empty() && joiner.waiting.is_empty() && joiner.running == 0);
         span.batches
     }
@@ -508,7 +508,7 @@ mod tests {
         assert_eq!(join(&mut harness, key), 1);
         drop(others);
         assert_eq!(join(&mut harness, key), 3);
-        assert_eq!(harness.partition(key).queue().len(), 3);
+        assert_eq!(harness.partition(key).queue.len(), 3);
         assert!(harness.mirror.memory.free_bytes(BrokerId(1)) > free);
     }
 

@@ -95,8 +95,8 @@ impl ProduceLane {
     }
 
     pub(super) fn list(&mut self, partition: &Partition) {
-        let is_behind = partition.unfetched() > 0 || partition.queue().is_backlog();
-        match partition.queue().front() {
+        let is_behind = partition.unfetched() > 0 || partition.queue.is_backlog();
+        match partition.queue.front() {
             // A partition with even a small backlog is throttled, because thousands of small
             // backlogs strain a broker as a large one does. `is_copied` exempts partitions that are
             // not in the state MIRRORING, so that a failover is never slowed down.

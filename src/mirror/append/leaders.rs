@@ -18,14 +18,14 @@ const OLD_LEADER_GRACE: Duration = Duration::from_secs(2);
 pub(crate) fn follow_leaders(partitions: &mut Partitions, cx: &Context, effects: &mut Effects) {
     let leaders = cx.parts.destination.leaders();
     for partition in partitions.iter_mut() {
-        let old_leader = partition.destination().leader();
+        let old_leader = partition.destination.leader();
         let leader = leaders.leader(partition.name());
         if leader.is_some() && leader != old_leader {
             if old_leader.is_some() && partition.machine().in_flight() > 0 {
                 let timer = Timer::OldLeader(partition.key(), partition.position_id());
                 effects.wake_in(OLD_LEADER_GRACE, timer);
             }
-            partition.destination_mut().follow(leader);
+            partition.destination.follow(leader);
             partition.drive(effects, AppendMachine::leader_moved);
         }
     }
@@ -35,7 +35,7 @@ pub(crate) fn follow_leaders(partitions: &mut Partitions, cx: &Context, effects:
 /// sent to it are treated as having an unknown outcome.
 pub(crate) fn give_up_responses(partition: &mut Partition, effects: &mut Effects) {
     for first_offset in partition.machine().unanswered() {
-        partition.late_requests_mut().batch_lost(Instant::now());
+        partition.late_requests.batch_lost(Instant::now());
         partition.drive(effects, |machine| {
             machine.answered(first_offset, Response::Lost)
         });

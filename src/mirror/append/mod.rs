@@ -122,16 +122,16 @@ impl Appenders {
     pub(super) fn note_losses(&self, partition: &mut Partition, cx: &Context) {
         if let Some(key) = partition.lane(cx) {
             let losses = self.lanes.get(&key).map_or(0, ProduceLane::losses);
-            partition.destination_mut().set_lane_losses(losses);
+            partition.destination.set_lane_losses(losses);
         }
     }
 
     /// Adds a partition to its lane's list of partitions that may have something to send.
     pub(super) fn list(&mut self, partition: &mut Partition, cx: &Context) {
         if let Some(key) = partition.lane(cx)
-            && (!partition.queue().is_empty() || partition.state().lead_in().is_some())
+            && (!partition.queue.is_empty() || partition.state().lead_in().is_some())
             && partition.machine().cursor().is_some()
-            && partition.destination_mut().list()
+            && partition.destination.list()
         {
             self.lanes
                 .entry(key)
@@ -287,7 +287,7 @@ impl Appenders {
             // The partitions of this lane look for their leader again.
             let listed: Vec<_> = std::iter::from_fn(|| lane.pop()).collect();
             partitions.each(&listed, |partition| {
-                if partition.destination_mut().unlist(key.broker) {
+                if partition.destination.unlist(key.broker) {
                     partition.drive(effects, AppendMachine::leader_moved);
                 }
             });
@@ -324,11 +324,11 @@ fn handle_outcome(
         Response::Transient(_) | Response::Refused(_) => {
             let label = outcome.code.name().unwrap_or("unknown");
             cx.count(&metrics.append_errors, label);
-            partition.destination_mut().refused(outcome.message);
+            partition.destination.refused(outcome.message);
             cx.parts.destination.request_refresh();
         }
         Response::Appended { repeated: true, .. } => metrics.duplicate_answers.inc(),
-        Response::Lost => partition.late_requests_mut().batch_lost(Instant::now()),
+        Response::Lost => partition.late_requests.batch_lost(Instant::now()),
         Response::Appended { .. } => {}
     }
 

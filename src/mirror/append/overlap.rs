@@ -78,7 +78,7 @@ impl OverlappedMarkers {
         cx: &Context,
         effects: &mut Effects,
     ) {
-        let Some(broker) = partition.destination().broker() else {
+        let Some(broker) = partition.destination.broker() else {
             return decide(partition, OverlappedFill::NotSent, cx, effects);
         };
 
@@ -148,7 +148,7 @@ impl OverlappedMarkers {
             if outcome == OverlappedFill::Unknown
                 && let Some(partition) = partitions.get_mut(tag.key)
             {
-                partition.late_requests_mut().filler_lost(Instant::now());
+                partition.late_requests.filler_lost(Instant::now());
             }
             if let Some(partition) = partitions.current(tag) {
                 decide(partition, outcome, cx, effects);

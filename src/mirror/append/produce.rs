@@ -77,7 +77,7 @@ pub(super) fn draft(
     let is_for_fills = lane.key() == LaneKey::for_fills(broker);
     let is_throttled = lane.is_throttled();
     let has_admitted_batch = |partition: &Partition| {
-        let span = partition.queue().next_span();
+        let span = partition.queue.next_span();
         span.is_some_and(|span| partition.machine().admits(&span, now_ms))
     };
 
@@ -106,7 +106,7 @@ pub(super) fn draft(
         let Some(partition) = partitions.get_mut(key) else {
             continue;
         };
-        if !partition.destination_mut().unlist(broker) || !is_open_for(partition, broker, cx) {
+        if !partition.destination.unlist(broker) || !is_open_for(partition, broker, cx) {
             continue;
         }
         if is_throttled {
@@ -125,7 +125,7 @@ pub(super) fn draft(
             FrontAction::Skip => continue,
         }
 
-        if partition.queue().next_hole().is_some() && partition.machine().in_flight() == 0 {
+        if partition.queue.next_hole().is_some() && partition.machine().in_flight() == 0 {
             draft.holes.push(key);
         }
         if !has_admitted_batch(partition) {
@@ -140,7 +140,7 @@ pub(super) fn draft(
             let free_bytes = limit_bytes - drafted_bytes;
             joiner.next(partition, memory, lane, is_backlog, free_bytes)
         } else {
-            partition.queue().next_span()
+            partition.queue.next_span()
         };
         let Some(span) = span else {
             continue;
@@ -161,7 +161,7 @@ pub(super) fn draft(
                 request.add(partition, send, is_backlog);
                 drafted_offsets = drafted_offsets
                     .saturating_add(span.end_offset.saturating_sub(span.first_offset));
-                partition.queue_mut().send();
+                partition.queue.send();
                 if has_admitted_batch(partition) {
                     relisted.push(key);
                 }
@@ -171,7 +171,7 @@ pub(super) fn draft(
     }
 
     partitions.each(&relisted, |partition| {
-        partition.destination_mut().list();
+        partition.destination.list();
         lane.list(partition);
     });
     draft
@@ -188,7 +188,7 @@ fn may_use(lane: &ProduceLane, partition: &mut Partition, effects: &mut Effects)
 
     // An overlapping partition has just read the end of the leader's log, so an earlier loss of its
     // connection is harmless.
-    if !is_overlapping && partition.destination().lane_losses() != lane.losses() {
+    if !is_overlapping && partition.destination.lane_losses() != lane.losses() {
         partition.drive(effects, AppendMachine::leader_moved);
         return false;
     }
@@ -199,8 +199,8 @@ fn wants_acks_all(partition: &Partition, cx: &Context) -> bool {
     // Unless the partition is overlapping, a hole is filled only after the high watermark has
     // passed the batch before it. That batch must be replicated in any case, so it is sent with
     // acks=all.
-    let precedes_wait = partition.destination().has_holes()
-        && partition.queue().hole_follows()
+    let precedes_wait = partition.destination.has_holes()
+        && partition.queue.hole_follows()
         && !partition.machine().is_overlapping();
     cx.parts.config.append.acks == Acks::All || precedes_wait
 }
@@ -210,7 +210,7 @@ fn is_open_for(partition: &Partition, broker: BrokerId, cx: &Context) -> bool {
     cx.topics.is_held(&partition.name().topic)
         && (partition.may_append() || partition.state().lead_in().is_some())
         && !cx.is_ending
-        && partition.destination().broker() == Some(broker)
+        && partition.destination.broker() == Some(broker)
 }
 
 /// A Produce request under construction. The protocol allows one batch for each partition.
@@ -227,7 +227,7 @@ impl Request {
     /// Adds the first queued batch of a partition, with the producer ID, epoch and sequence number
     /// that its append state machine gives it. The record bytes are not copied.
     fn add(&mut self, partition: &Partition, send: append::Send, is_backlog: bool) {
-        let Some(Entry::Batch(queued)) = partition.queue().front() else {
+        let Some(Entry::Batch(queued)) = partition.queue.front() else {
             return;
         };
         let stamp = ProducerStamp {

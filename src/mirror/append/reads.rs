@@ -63,7 +63,7 @@ impl Reads {
     ) {
         let (tag, name) = partition.target();
         let leader = cx.parts.destination.leader(&name);
-        partition.destination_mut().follow(leader);
+        partition.destination.follow(leader);
         let Some((broker, leader_epoch)) = leader else {
             cx.parts.destination.request_refresh();
             return partition.drive(effects, AppendMachine::read_failed);
@@ -110,7 +110,7 @@ impl Reads {
         for partition in partitions.among(keys) {
             if partition.state().has_work()
                 && !partition.is_replicated()
-                && let Some(broker) = partition.destination().broker()
+                && let Some(broker) = partition.destination.broker()
             {
                 by_broker
                     .entry(broker)
@@ -167,7 +167,7 @@ pub(crate) fn log_end_read(
     end: Option<EndRead>,
     effects: &mut Effects,
 ) -> Option<EndRead> {
-    let (_, leader_epoch) = partition.destination().leader()?;
+    let (_, leader_epoch) = partition.destination.leader()?;
     let end = end.filter(|end| end.leader_epoch == leader_epoch)?;
     partition.high_watermark_read(end.high_watermark);
     effects.schedule(partition.key(), PartitionAction::Advance);

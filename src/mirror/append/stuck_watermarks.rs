@@ -61,7 +61,7 @@ impl StuckWatermarks {
     pub(crate) fn checked(&mut self, watch: Box<WatermarkWatch>, partitions: &mut Partitions) {
         for partition in partitions.iter_mut() {
             let cause = watch.cause(partition.name()).cloned();
-            partition.destination_mut().set_stuck_watermark(cause);
+            partition.destination.set_stuck_watermark(cause);
         }
         self.watch = Some(watch);
     }
@@ -78,7 +78,7 @@ fn may_reorder(partition: &Partition, cx: &Context) -> bool {
         .is_some_and(|(broker, shown)| shown.replicas.contains(&broker));
 
     cx.ownership.owns(name)
-        && partition.recorded().value().state != PartitionState::Stopped
+        && partition.recorded.value().state != PartitionState::Stopped
         && !partition.takeover().is_led()
         && !has_takeover_replica
 }

@@ -11,6 +11,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_wire::fillers::FillOptions;
 
 use super::encoder::{Encoder, Encoding};
+use crate::audience;
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::memory::Memory;
@@ -40,13 +41,17 @@ pub(crate) fn prepare_front(
     cx: &Context,
     effects: &mut Effects,
 ) -> FrontAction {
-    let bounds = match partition.bulk().gate() {
+    let bounds = match partition.bulk.gate() {
         Gate::Open => return FrontAction::Append,
         Gate::Shut => return FrontAction::Skip,
         Gate::Closing { offset } => return close_segment(partition, offset, cx, effects),
         Gate::Bulk(bounds) => bounds,
     };
-    let queue = partition.queue();
+    if audience::delays_fillers(partition, cx, effects) {
+        return FrontAction::Skip;
+    }
+
+    let queue = &partition.queue;
     let machine = partition.machine();
     let Some(first_offset) = machine.cursor() else {
         return FrontAction::Skip;
@@ -92,7 +97,7 @@ pub(crate) fn prepare_front(
     // fillers always counts as several.
     queued.span.batches = filled.batches.max(2);
     queued.fillers = filled.fillers;
-    partition.queue_mut().replace_front(queued);
+    partition.queue.replace_front(queued);
     FrontAction::Append
 }
 
@@ -102,7 +107,7 @@ pub(crate) fn prepare_front(
 /// segment.
 fn count_fillable_entries(partition: &Partition, bounds: Bounds, may_join: bool) -> usize {
     let mut count = 0;
-    for (index, entry) in partition.queue().entries().take(MAX_ENTRIES).enumerate() {
+    for (index, entry) in partition.queue.entries().take(MAX_ENTRIES).enumerate() {
         let Entry::Batch(Queued { span, .. }) = entry else {
             continue;
         };
@@ -122,7 +127,7 @@ fn count_fillable_entries(partition: &Partition, bounds: Bounds, may_join: bool)
 /// gap must already be saved in the state topic. Once a gap is filled, a process that mirrors the
 /// partition later could not tell this data loss from a harmless hole.
 fn may_fill(partition: &Partition, cx: &Context) -> bool {
-    cx.ownership.owns(partition.name()) && !partition.recorded().may_lack_gap()
+    cx.ownership.owns(partition.name()) && !partition.recorded.may_lack_gap()
 }
 
 /// Lets only the append at `offset` through, which rolls the last segment with fillers. The topic
@@ -138,7 +143,7 @@ fn close_segment(
         return FrontAction::Skip;
     }
 
-    if partition.queue().next_hole().is_none() {
+    if partition.queue.next_hole().is_none() {
         return FrontAction::Append;
     }
 
@@ -153,7 +158,7 @@ fn close_segment(
 /// Called when the destination has rejected a batch that may contain fillers. Warns if repeated
 /// rejections end the bulk fill.
 pub(crate) fn refused(partition: &mut Partition, message: &str, cx: &Context) {
-    if partition.bulk_mut().refused(message) {
+    if partition.bulk.refused(message) {
         let name = partition.name();
         warn!(
             mirror = %cx.name,

@@ -57,7 +57,7 @@ impl FillerBatch {
     /// Whether the queue still starts with the entries that this job encoded. The queue may have
     /// been dropped and fetched again in the meantime.
     fn is_current(&self, partition: &Partition) -> bool {
-        let mut queued = partition.queue().entries().map(part);
+        let mut queued = partition.queue.entries().map(part);
         (self.parts.iter()).all(|part| queued.next().as_ref() == Some(part))
     }
 }
@@ -103,12 +103,7 @@ impl Encoder {
             return Encoding::Waiting;
         }
 
-        let parts: Arc<[Part]> = partition
-            .queue()
-            .entries()
-            .take(entries)
-            .map(part)
-            .collect();
+        let parts: Arc<[Part]> = partition.queue.entries().take(entries).map(part).collect();
         let input = Arc::clone(&parts);
         effects.send(async move {
             let ended = workers::run(Pool::Backlog, move || fill(&input, options)).await;
@@ -146,7 +141,7 @@ impl Encoder {
         self.jobs.retain(|key, job| {
             job.is_running()
                 || partitions.get(*key).is_some_and(|partition| {
-                    matches!(partition.bulk().gate(), Gate::Bulk(_))
+                    matches!(partition.bulk.gate(), Gate::Bulk(_))
                         && partition.may_append()
                         && partition.machine().cursor() == Some(job.options.first_offset)
                         && job.is_current(partition)

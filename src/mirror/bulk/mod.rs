@@ -81,9 +81,9 @@ impl BulkFills {
             return;
         }
 
-        let had_blocker = partition.bulk().blocker().is_some();
+        let had_blocker = partition.bulk.blocker().is_some();
         let task = partition.advance_bulk(cx, effects);
-        if !had_blocker && partition.bulk().blocker().is_some() {
+        if !had_blocker && partition.bulk.blocker().is_some() {
             warn_of_blocker(partition, cx);
         }
 
@@ -113,9 +113,7 @@ impl BulkFills {
                 }
                 Err(error) => {
                     cx.parts.destination.request_refresh();
-                    partition
-                        .bulk_mut()
-                        .observed(stage, Err(error), Instant::now());
+                    partition.bulk.observed(stage, Err(error), Instant::now());
                 }
             },
             BulkTask::Scan(due) => {
@@ -162,8 +160,8 @@ impl BulkFills {
             .among(keys)
             .filter(|partition| partition.has_bulk_work());
         for partition in with_work {
-            stuck = stuck.saturating_add(usize::from(partition.bulk().is_stuck()));
-            if partition.bulk().absent_broker().is_some() {
+            stuck = stuck.saturating_add(usize::from(partition.bulk.is_stuck()));
+            if partition.bulk.absent_broker().is_some() {
                 cx.parts.destination.request_refresh();
             }
             effects.schedule(partition.key(), PartitionAction::Append);
@@ -246,7 +244,7 @@ impl BulkFills {
                 for tag in tags {
                     if let Some(partition) = partitions.current(tag) {
                         partition
-                            .bulk_mut()
+                            .bulk
                             .observed(stage, lag_ms.clone(), Instant::now());
                         effects.schedule_all(
                             tag.key,
@@ -278,7 +276,7 @@ impl BulkFills {
     ) {
         let name = partition.name().clone();
         let now = Instant::now();
-        let bulk = partition.bulk_mut();
+        let bulk = &mut partition.bulk;
         let is_compaction_off = || stage_of(&name.topic, cx) == Some(FillStage::Filling);
         let was_stuck = bulk.is_stuck();
 
@@ -302,7 +300,7 @@ impl BulkFills {
 
 fn warn_of_blocker(partition: &Partition, cx: &Context) {
     let name = partition.name();
-    let reason = partition.bulk().blocker();
+    let reason = partition.bulk.blocker();
     warn!(
         mirror = %cx.name,
         topic = %name.topic,
@@ -318,7 +316,7 @@ fn warn_of_blocker(partition: &Partition, cx: &Context) {
 fn warn_of_remains(partition: &Partition, stage: FillStage, cx: &Context) {
     let mirror = &cx.name;
     let name = partition.name();
-    let bulk = partition.bulk();
+    let bulk = &partition.bulk;
     let offset = partition.machine().acknowledged_end();
 
     if bulk.may_end_empty() {
@@ -355,7 +353,7 @@ fn handle_check(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    if partition.bulk_mut().checked(result, Instant::now()) {
+    if partition.bulk.checked(result, Instant::now()) {
         warn_of_blocker(partition, cx);
     }
     effects.schedule(partition.key(), PartitionAction::Append);

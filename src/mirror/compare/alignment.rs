@@ -83,7 +83,7 @@ impl Aligner {
             // Mirroring of the partition is in the last steps of being stopped. All records that
             // the destination has by then stay there, so no comparison is needed.
             partition.drive(effects, |machine| machine.compared(Comparison::Equal));
-        } else if let Some(pair) = partition.source().fetcher() {
+        } else if let Some(pair) = partition.source.fetcher() {
             // The higher limit does not apply if earlier mirroring was stopped while the log was
             // empty. That comparison also reads the end offsets of the topic's other partitions.
             let needs_only_ends = end == 0 && partition.newest_turn(cx).stopped_end() != Some(0);
@@ -248,7 +248,7 @@ fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
         compacted_below,
         ..
     } = partition.history(cx);
-    let generations = 0..=partition.recorded().value().producer_generation;
+    let generations = 0..=partition.recorded.value().producer_generation;
     let both = BothTopics {
         source: &cx.parts.source,
         destination: &cx.parts.destination,
@@ -263,11 +263,11 @@ fn request(partition: &Partition, end: i64, cx: &Context) -> Request {
             .map(|generation| producer_id(&cx.name, partition.name(), generation))
             .collect(),
         destination_log_end_offset: end,
-        mirrored_before: !partition.recorded().is_new(),
+        mirrored_before: !partition.recorded.value().is_new(),
         common,
         stopped_ends: partition.stopped_ends(common.stopped_end() == Some(end), cx),
         is_stopping: partition.state().stop().is_some(),
-        unconfirmed: partition.tail().unconfirmed(),
+        unconfirmed: partition.tail.unconfirmed(),
         has_bulk_fillers: partition.fill_stage().needs_cleaner(),
     }
 }
@@ -285,7 +285,7 @@ fn misplaced(partition: &Partition, offsets: UnconfirmedOffsets, cx: &Context) -
         ),
     );
 
-    let is_recovered = partition.tail().is_reported();
+    let is_recovered = partition.tail.is_reported();
     if !is_recovered {
         reason = reason.with_remedy(format!(
             "tell the teams whose consumers read the copy; to repair it according to \
@@ -320,7 +320,7 @@ fn evaluate(
             let lasted = differs_since.get_or_insert_with(Instant::now).elapsed();
             // A difference that may be transient does not count yet: both logs are compared again
             // later.
-            if !failure.may_pass(!partition.recorded().is_new(), lasted) {
+            if !failure.may_pass(!partition.recorded.value().is_new(), lasted) {
                 let policy = cx.parts.config.policy.on_divergence;
                 let recorded =
                     RecordedFailure::of(&failure, policy, &partition.recover_command(cx));

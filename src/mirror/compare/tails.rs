@@ -44,9 +44,9 @@ impl Tails {
         cx: &Context,
         effects: &mut Effects,
     ) -> bool {
-        let broker = partition.destination().broker();
+        let broker = partition.destination.broker();
         let Some(broker) = broker.filter(|_| may_be_misplaced(partition, end)) else {
-            partition.tail_mut().judge(end, None);
+            partition.tail.judge(end, None);
             return false;
         };
 
@@ -65,16 +65,16 @@ impl Tails {
 }
 
 fn may_be_misplaced(partition: &Partition, end: i64) -> bool {
-    let recorded = partition.recorded().value();
+    let recorded = partition.recorded.value();
     let is_stopped_before_copy = recorded.state == PartitionState::Stopping
         && recorded.previous_state == PartitionState::LogTruncation;
-    let has_copied = !partition.recorded().is_new() && !is_stopped_before_copy;
-    let leader = partition.destination().leader();
+    let has_copied = !partition.recorded.value().is_new() && !is_stopped_before_copy;
+    let leader = partition.destination.leader();
 
     has_copied
         && leader.is_some_and(|(_, epoch)| epoch.0 >= ELECTIONS)
         && partition.machine().may_have_overlapped()
-        && !partition.tail().is_known(end)
+        && !partition.tail.is_known(end)
         // If stopping has already fixed the end of the mirrored records, the last request was the
         // control record that stopping writes, not an append of records.
         && !partition.has_ended_copy()
@@ -100,7 +100,7 @@ pub(crate) fn tail_read(
         }),
     };
 
-    partition.tail_mut().judge(end, unconfirmed);
+    partition.tail.judge(end, unconfirmed);
     effects.machine(
         partition.tag(),
         Effect::Compare {

@@ -69,7 +69,7 @@ impl Verifier {
         {
             self.running = self.running.saturating_add(1);
             let topic_id = partition.destination_topic_id();
-            partition.samples_mut().begin(topic_id, now);
+            partition.samples.begin(topic_id, now);
             compare(partition, offsets, cx, effects);
         }
     }
@@ -82,17 +82,17 @@ impl Verifier {
     ) -> Option<(&'p mut Partition, Range<i64>)> {
         let idle = partitions
             .iter_mut()
-            .filter(|partition| partition.is_copied() && partition.samples().may_begin(now));
+            .filter(|partition| partition.is_copied() && partition.samples.may_begin(now));
         let comparable =
-            idle.filter_map(|partition| partition.logs().common().map(|log| (partition, log)));
+            idle.filter_map(|partition| partition.logs.common().map(|log| (partition, log)));
         let (partition, log) = comparable.min_by_key(|(partition, _)| {
             (
-                partition.samples().differed().is_none(),
-                partition.samples().begun_at(),
+                partition.samples.differed().is_none(),
+                partition.samples.begun_at(),
             )
         })?;
 
-        let samples = partition.samples();
+        let samples = &partition.samples;
         let is_due = samples
             .begun_at()
             .is_none_or(|at| now.saturating_duration_since(at) >= cx.parts.verify.interval);
@@ -122,9 +122,7 @@ impl Verifier {
         let report = if partition.tag() == tag { report } else { None };
         let is_read =
             |report: &PartitionReport| !matches!(report.outcome, Outcome::Unreadable { .. });
-        let had_differed = partition
-            .samples_mut()
-            .end(report.as_ref().is_some_and(is_read));
+        let had_differed = partition.samples.end(report.as_ref().is_some_and(is_read));
         if let Some(report) = report {
             evaluate(partition, offsets, report, had_differed, cx, effects);
         }
@@ -181,7 +179,7 @@ fn evaluate(
                 .compared
                 .map_or(offsets, |range| range.start..range.end);
             if !compared.is_empty()
-                && let Some(offset) = partition.samples_mut().found_equal(compared, report.bytes)
+                && let Some(offset) = partition.samples.found_equal(compared, report.bytes)
             {
                 partition
                     .metrics()
@@ -203,7 +201,7 @@ fn evaluate(
     };
 
     let offset = difference.offset.unwrap_or(offsets.start);
-    partition.samples_mut().found_different(offsets);
+    partition.samples.found_different(offsets);
     if !had_differed {
         return warn!(
             mirror,
@@ -266,7 +264,7 @@ mod tests {
                 offsets: 0..10,
                 report: Some(report),
             });
-            assert_eq!(harness.partition(key).samples().differed(), Some(0..10));
+            assert_eq!(harness.partition(key).samples.differed(), Some(0..10));
             assert_eq!(harness.partition(key).shown_state(), state);
         }
     }

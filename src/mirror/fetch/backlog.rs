@@ -119,7 +119,7 @@ impl Backlog {
     pub(super) fn enter(&mut self, polled: &[Requested], partitions: &Partitions) {
         let polled = polled.iter().filter_map(|entry| partitions.get(entry.key));
         let lagging = polled.filter(|partition| {
-            partition.unfetched() > 0 && !partition.queue().reading().lacks_batch()
+            partition.unfetched() > 0 && !partition.queue.reading().lacks_batch()
         });
         let lagging: BTreeSet<_> = lagging
             .map(|partition| (partition.unfetched(), partition.key()))
@@ -179,7 +179,7 @@ impl Backlog {
         for _ in 0..self.waiting.len() {
             let member = self.waiting.pop_front()?;
             let partition = partitions.get(member).filter(|partition| {
-                partition.source().fetcher() == Some(key)
+                partition.source.fetcher() == Some(key)
                     && partition.unfetched() > 0
                     && may_fetch(partition, cx)
             });
@@ -189,7 +189,7 @@ impl Backlog {
                     self.members.remove(&member);
                 }
                 // The destination has yet to take its earlier batches, so it waits another round.
-                Some(partition) if partition.queue().bytes() > partition_bytes => {
+                Some(partition) if partition.queue.bytes() > partition_bytes => {
                     self.waiting.push_back(member)
                 }
                 Some(_) => members.push(member),
@@ -230,8 +230,8 @@ impl Backlog {
         let mut has_any_advanced = false;
         requested.retain(|entry| {
             let partition = partitions.get(entry.key);
-            let has_advanced = partition
-                .is_some_and(|partition| partition.queue().reading().offset > entry.offset);
+            let has_advanced =
+                partition.is_some_and(|partition| partition.queue.reading().offset > entry.offset);
             // A broker fills its response in the order of the request. So a partition without
             // records can have been crowded out only if an earlier partition has received some.
             has_any_advanced |= has_advanced;

@@ -56,11 +56,7 @@ pub(super) fn enqueue(
         header: &batch.header,
         abort_marker,
     });
-    let (actions, failure) = plan(
-        partition.queue().reading().offset,
-        seen,
-        aborts.transactions,
-    );
+    let (actions, failure) = plan(partition.queue.reading().offset, seen, aborts.transactions);
 
     let mut batches = batches.into_iter().map(Some).collect::<Vec<_>>();
     let mut take = |index: usize| batches.get_mut(index).and_then(Option::take);
@@ -69,7 +65,7 @@ pub(super) fn enqueue(
         .any(|action| matches!(action, Action::Recode { .. }));
 
     let mut parts = Vec::new();
-    let mut next_offset = partition.queue().reading().offset;
+    let mut next_offset = partition.queue.reading().offset;
     for action in actions {
         let part = match action {
             Action::Append { index } => take(index).map(Part::Batch),
@@ -78,7 +74,7 @@ pub(super) fn enqueue(
         };
         match part {
             Some(Part::Batch(batch)) if !needs_worker => partition
-                .queue_mut()
+                .queue
                 .push(Queued::new(batch, Arc::clone(reservation))),
             Some(Part::Hole(end_offset, epoch)) if !needs_worker => {
                 partition.push_hole(end_offset, epoch)
@@ -107,7 +103,7 @@ pub(super) fn handle_corrupt_batch(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let offset = partition.queue().reading().offset;
+    let offset = partition.queue.reading().offset;
     let code = match error.fault {
         BatchErrorKind::LegacyFormat { .. } => Code::OldFormat,
         _ => Code::CorruptBatch,
@@ -120,7 +116,7 @@ pub(super) fn handle_corrupt_batch(
     };
 
     if matches!(error.fault, BatchErrorKind::Crc { .. })
-        && partition.queue_mut().reading_mut().is_damaged()
+        && partition.queue.reading_mut().is_damaged()
     {
         let name = partition.name();
         warn!(
@@ -143,5 +139,5 @@ pub(super) fn handle_corrupt_batch(
         ),
     )
     .with_remedy(advice);
-    partition.queue_mut().reading_mut().block("corrupt", reason);
+    partition.queue.reading_mut().block("corrupt", reason);
 }

@@ -149,7 +149,7 @@ impl Fetchers {
             brokers.extend(destination);
 
             let leader = destination.and_then(|broker| fetcher_of(partition, &source, broker, cx));
-            let is_new = partition.source_mut().follow(leader);
+            let is_new = partition.source.follow(leader);
             if let Some((key, _)) = leader {
                 self.due.extend(is_new.then_some(key));
                 members.entry(key).or_default().insert(partition.key());
@@ -178,7 +178,7 @@ impl Fetchers {
     /// Wakes the fetcher of a partition. False if the partition needs another fetcher, because its
     /// isolation level has changed.
     pub(super) fn wake_for(&mut self, partition: &Partition) -> bool {
-        let fetcher = partition.source().fetcher();
+        let fetcher = partition.source.fetcher();
         if let Some(state) = fetcher.and_then(|key| self.by_key.get_mut(&key)) {
             state.sessions.wake_for(partition.key());
         }
@@ -235,7 +235,7 @@ impl Fetchers {
     /// are yet to be fetched.
     pub(super) fn is_in_backlog(&self, partition: &Partition) -> bool {
         let state = partition
-            .source()
+            .source
             .fetcher()
             .and_then(|key| self.by_key.get(&key));
         state.is_some_and(|state| state.backlog.has(partition.key()))
@@ -499,7 +499,7 @@ impl Fetchers {
                     effects,
                 );
                 if has_records {
-                    partition.source_mut().received_records();
+                    partition.source.received_records();
                     has_advanced = true;
                 }
             }
@@ -565,11 +565,11 @@ fn note_contact(
         if let Some(partition) = partitions.get_mut(entry.key)
             && !rejected.contains(partition.name())
         {
-            partition.source_mut().fetched(now, ends_age);
+            partition.source.fetched(now, ends_age);
             // The request carried the leader epoch of the last fetched record. A leader without
             // this record would have responded that the logs diverge. So even a newly elected
             // leader has now confirmed that it has the records, and appends may continue.
-            if !diverged.contains(partition.name()) && partition.source_mut().confirm(entry.epoch) {
+            if !diverged.contains(partition.name()) && partition.source.confirm(entry.epoch) {
                 effects.schedule(entry.key, PartitionAction::Append);
             }
         }

@@ -150,7 +150,7 @@ impl Recoder {
                 id: self.last_id,
                 key: partition.key(),
                 broker,
-                first_offset: partition.queue().reading().offset,
+                first_offset: partition.queue.reading().offset,
                 parts,
                 reservation: Arc::clone(reservation),
                 pool: Pool::Current,
@@ -158,7 +158,7 @@ impl Recoder {
                 work_bytes,
             });
             partition
-                .queue_mut()
+                .queue
                 .await_job(self.last_id, end_offset, epoch, bytes);
         }
 
@@ -191,8 +191,7 @@ impl Recoder {
         ] {
             while let Some(job) = jobs.pop_front() {
                 let partition = partitions.get(job.key);
-                let Some(partition) =
-                    partition.filter(|partition| partition.queue().awaits(job.id))
+                let Some(partition) = partition.filter(|partition| partition.queue.awaits(job.id))
                 else {
                     continue;
                 };
@@ -271,9 +270,7 @@ impl Recoder {
         } else if let Some(partition) = partitions.get_mut(key) {
             let (entries, failure) = entries(job, results, memory);
             let is_filling = partition.machine().is_filling();
-            partition
-                .queue_mut()
-                .end_job(id, entries, failure, is_filling);
+            partition.queue.end_job(id, entries, failure, is_filling);
             effects.schedule_all(
                 key,
                 [PartitionAction::FailIfBlocked, PartitionAction::Append],
@@ -425,7 +422,7 @@ mod tests {
 
     /// Each entry as its end offset and whether it has records.
     fn shape(harness: &mut Harness, key: PartitionKey) -> Vec<(i64, bool)> {
-        let entries = harness.partition(key).queue().entries();
+        let entries = harness.partition(key).queue.entries();
         entries
             .map(|entry| (entry.end_offset(), matches!(entry, Entry::Batch(_))))
             .collect()
@@ -440,7 +437,7 @@ mod tests {
         let third = fetched(&mut harness, key, vec![batch(15, &[16], 1)]).unwrap();
         harness.handle(third);
         assert_eq!(shape(&mut harness, key), []);
-        assert!(!harness.partition(key).queue().is_empty());
+        assert!(!harness.partition(key).queue.is_empty());
         harness.handle(first);
         assert_eq!(
             shape(&mut harness, key),
@@ -453,7 +450,7 @@ mod tests {
                 (17, true)
             ]
         );
-        assert_eq!(harness.partition(key).queue().reading().offset, 17);
+        assert_eq!(harness.partition(key).queue.reading().offset, 17);
     }
 
     #[tokio::test(start_paused = true)]
@@ -505,7 +502,7 @@ mod tests {
         assert!(fetched(&mut harness, key, vec![batch(13, &[13], 1)]).is_none());
         harness.handle(first);
         assert_eq!(shape(&mut harness, key), [(11, true)]);
-        let queue = harness.partition(key).queue();
+        let queue = &harness.partition(key).queue;
         assert_eq!((queue.len(), queue.reading().offset), (1, 11));
         assert_eq!(queue.reading().blockage().unwrap().0, "unfaithful");
     }

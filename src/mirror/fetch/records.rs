@@ -71,7 +71,7 @@ pub(super) fn take(
         high_watermark: fetched.high_watermark,
     };
     let start = partition.start_for(fetched.log_start_offset);
-    partition.logs_mut().fetched(start, ends);
+    partition.logs.fetched(start, ends);
 
     if !reads_at(partition, offset) || transactions::isolation(partition) != fetcher.isolation {
         return false;
@@ -91,7 +91,7 @@ pub(super) fn take(
     // The timestamp of the first batch after a restart tells how long the partition was behind.
     // Compaction on the source may have removed tombstones during that time.
     if let Some(first) = fetched.batches.first()
-        && partition.queue_mut().take_continues_copy()
+        && partition.queue.take_continues_copy()
     {
         let lag_ms = (cx.parts.wall_clock_ms)().saturating_sub(first.header.max_timestamp);
         let lag = Duration::from_millis(u64::try_from(lag_ms).unwrap_or(0));
@@ -107,12 +107,12 @@ pub(super) fn take(
         recoder,
     );
     if let Err(error) = queued {
-        partition.queue_mut().reading_mut().block(
+        partition.queue.reading_mut().block(
             "unfaithful",
             Reason::new(Code::SourceDamaged, error.to_string()),
         );
     } else if fillers.is_some() {
-        partition.queue_mut().reading_mut().found_fillers();
+        partition.queue.reading_mut().found_fillers();
         delay_by(FILLERS_PAUSE, partition, effects);
     } else if let Some(error) = fetched.fault {
         batches::handle_corrupt_batch(partition, &error, cx, effects);
@@ -120,17 +120,17 @@ pub(super) fn take(
         partition.push_hole(end, epoch);
     }
 
-    partition.queue_mut().sample_from(offset);
+    partition.queue.sample_from(offset);
     partition.fail_if_blocked(cx, effects);
     effects.schedule(partition.key(), PartitionAction::Append);
-    partition.queue().reading().offset > offset
+    partition.queue.reading().offset > offset
 }
 
 /// True if a response for `offset` is still wanted. It is not if the partition was rewound or
 /// blocked since the request, if it is rereading the destination's log, or if it has begun to fill
 /// the offsets before the source's log start offset with empty records.
 fn reads_at(partition: &Partition, offset: i64) -> bool {
-    let reading = partition.queue().reading();
+    let reading = partition.queue.reading();
     partition.machine().is_positioned()
         && reading.offset == offset
         && reading.blockage().is_none()
@@ -158,7 +158,7 @@ fn refused(
         "source rejected a fetch"
     );
 
-    match (code, partition.source().broker()) {
+    match (code, partition.source.broker()) {
         (ErrorCode::OFFSET_OUT_OF_RANGE, None) => {}
         (ErrorCode::OFFSET_OUT_OF_RANGE, Some(broker)) => {
             delay(partition, effects);
@@ -194,7 +194,7 @@ fn diverged(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let offset = partition.queue().reading().offset;
+    let offset = partition.queue.reading().offset;
     if fetch_queue_again(partition, effects) {
         return;
     }
@@ -202,7 +202,7 @@ fn diverged(
     if end >= offset {
         // The leader has the records but does not know the epoch, so both logs are compared by
         // their records.
-        partition.queue_mut().reading_mut().epoch_is_unknown();
+        partition.queue.reading_mut().epoch_is_unknown();
         return partition.drive(effects, AppendMachine::leader_moved);
     }
 
@@ -212,7 +212,7 @@ fn diverged(
             "the source's log was replaced from offset {end} on: epoch {epoch} ends there at the \
          source, but truemirror copied records up to offset {} of epoch {}",
             offset.saturating_sub(1),
-            partition.queue().reading().epoch
+            partition.queue.reading().epoch
         ),
     );
     partition.fail(
@@ -236,7 +236,7 @@ pub(crate) fn source_log_read(
     // The result is outdated if the partition has moved on to another offset, or if another process
     // may have continued mirroring it. The next fetch then tries again.
     let is_current = partition.machine().is_positioned()
-        && partition.queue().reading().offset == offset
+        && partition.queue.reading().offset == offset
         && cx.ownership.owns(partition.name());
     if !is_current {
         return;
@@ -248,7 +248,7 @@ pub(crate) fn source_log_read(
     // `start_for` returns a lower offset than `start` if the destination is to keep its oldest
     // records. The offsets that the source has deleted after them are then filled like any other
     // offsets without records.
-    partition.logs_mut().source_start = Some(partition.start_for(start));
+    partition.logs.source_start = Some(partition.start_for(start));
     if start > offset {
         partition.source_end_listed(end);
         partition.bridge_gap(start, cx, effects);
@@ -275,9 +275,9 @@ pub(crate) fn source_log_read(
 /// queue had batches. The difference may then lie only in those, and the next fetch shows whether
 /// the source still has the records that were already appended.
 fn fetch_queue_again(partition: &mut Partition, effects: &mut Effects) -> bool {
-    let fetched_up_to = partition.queue().reading().offset;
+    let fetched_up_to = partition.queue.reading().offset;
     partition.drop_queue();
-    let was_ahead = partition.queue().reading().offset < fetched_up_to;
+    let was_ahead = partition.queue.reading().offset < fetched_up_to;
     effects.schedule_all(partition.key(), was_ahead.then_some(PartitionAction::Fetch));
     was_ahead
 }
@@ -292,16 +292,15 @@ pub(super) fn check_progress(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let Some(ends) = partition.logs().source_ends else {
+    let Some(ends) = partition.logs.source_ends else {
         return;
     };
 
     let undecided_end = partition.undecided().map(|undecided| undecided.end_offset);
     let readable = undecided_end.unwrap_or(ends.last_stable_offset);
-    let is_owed = readable > offset
-        && !partition.source().is_delayed()
-        && partition.machine().is_positioned();
-    let reading = partition.queue_mut().reading_mut();
+    let is_owed =
+        readable > offset && !partition.source.is_delayed() && partition.machine().is_positioned();
+    let reading = partition.queue.reading_mut();
     if !is_owed || reading.offset != offset {
         return reading.may_be_silent();
     }
@@ -328,9 +327,9 @@ pub(super) fn check_progress(
 
 /// Queues a hole, because the source has no batch at these offsets.
 pub(crate) fn hole_read(partition: &mut Partition, hole: Range<i64>, effects: &mut Effects) {
-    partition.queue_mut().reading_mut().end_probe();
+    partition.queue.reading_mut().end_probe();
     if reads_at(partition, hole.start) {
-        partition.push_hole(hole.end, partition.source().epoch());
+        partition.push_hole(hole.end, partition.source.epoch());
     }
     effects.schedule_all(
         partition.key(),

@@ -43,8 +43,8 @@ pub(super) struct Request {
 }
 
 pub(super) fn may_fetch(partition: &Partition, cx: &Context) -> bool {
-    let queue = partition.queue();
-    let source = partition.source();
+    let queue = &partition.queue;
+    let source = &partition.source;
     let is_before_end = |undecided: &Undecided| queue.reading().offset < undecided.end_offset;
 
     partition.machine().is_positioned()
@@ -65,7 +65,7 @@ pub(super) fn delay(partition: &mut Partition, effects: &mut Effects) {
 }
 
 pub(super) fn delay_by(pause: Duration, partition: &mut Partition, effects: &mut Effects) {
-    partition.source_mut().set_delayed(true);
+    partition.source.set_delayed(true);
     effects.wake_in(pause, Timer::EndDelay(partition.key()));
 }
 
@@ -83,8 +83,8 @@ impl Request {
         let FetchConnection { lane, mut fetcher } = link;
         let number = |bytes| i32::try_from(bytes).unwrap_or(i32::MAX);
         let describe = |partition: &Partition| {
-            let reading = partition.queue().reading();
-            let epoch = partition.source().epoch();
+            let reading = partition.queue.reading();
+            let epoch = partition.source.epoch();
             let entry = Wanted {
                 partition: partition.name().clone(),
                 topic_id: partition.source_topic_id(),
@@ -105,7 +105,7 @@ impl Request {
         // An incremental response omits idle partitions. But this process forgets their end offsets
         // when its group membership is interrupted. A new session makes the broker report them
         // again.
-        let lacks_ends = |partition: &Partition| partition.logs().source_ends.is_none();
+        let lacks_ends = |partition: &Partition| partition.logs.source_ends.is_none();
         if partitions.among(&self.members).any(lacks_ends) {
             fetcher.renew_session();
         }

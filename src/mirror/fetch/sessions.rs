@@ -197,7 +197,7 @@ impl Sessions {
                 && partition.unfetched() <= 0
                 && may_fetch(partition, cx)
                 && !is_switching(partition),
-            since_record: partition.source().since_record(now),
+            since_record: partition.source.since_record(now),
         });
 
         let mut activities: Vec<_> = activities.collect();
@@ -260,8 +260,7 @@ impl Sessions {
         for partition in poll.members.iter().filter_map(|key| partitions.get(*key)) {
             if !may_fetch(partition, cx) {
                 request.max_wait = request.max_wait.min(config.max_wait);
-            } else if partition.queue().bytes() >= full_queue_bytes || backlog.has(partition.key())
-            {
+            } else if partition.queue.bytes() >= full_queue_bytes || backlog.has(partition.key()) {
                 request.max_wait = request.max_wait.min(CROWDED_WAIT);
             } else {
                 request.members.push(partition.key());
@@ -361,7 +360,7 @@ impl Sessions {
             .flat_map(|poll| &poll.members)
         {
             if let Some(partition) = partitions.get_mut(*key) {
-                partition.source_mut().responded(now);
+                partition.source.responded(now);
             }
         }
     }

@@ -32,7 +32,7 @@ pub(super) fn limit_to_undecided(
     fetched: &mut Fetched,
 ) -> Option<(i64, LeaderEpoch)> {
     let undecided = partition.undecided()?;
-    fetched.aborted = undecided.aborted_from(partition.queue().reading().offset);
+    fetched.aborted = undecided.aborted_from(partition.queue.reading().offset);
     let is_known = |batch: &RawBatch| batch.header.base_offset < undecided.end_offset;
 
     let later = fetched.batches.iter().find(|batch| !is_known(batch));
@@ -68,8 +68,8 @@ pub(super) fn find_aborts(
     });
     let mut markers = markers.collect::<Result<Vec<_>, _>>()?;
 
-    let offset = partition.queue().reading().offset;
-    let left_out = partition.queue_mut().left_out_mut().iter_mut();
+    let offset = partition.queue.reading().offset;
+    let left_out = partition.queue.left_out_mut().iter_mut();
     let unended =
         left_out.filter(|transaction| transaction.end_offset.is_none_or(|end| end > offset));
     for transaction in unended {

@@ -1,10 +1,10 @@
-//! The per-partition side of a bulk fill. It collects the inputs for the [`Bulk`] state machine,
+//! The per-partition side of a bulk fill. It collects the inputs for the `Bulk` state machine,
 //! and records the fill's stages in the state topic. `crate::bulk` sends the requests.
 
 use tokio::time::Instant;
 use truemirror_domain::fill::{FillRange, FillStage, FillStrategy, Kind, Method, choose, is_slow};
 use truemirror_domain::partition::{
-    Bulk, BulkInputs, BulkTask, Gate, PartitionWork, Report, State, Stop, write_state,
+    BulkInputs, BulkTask, Gate, PartitionWork, Report, State, Stop, write_state,
 };
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -15,14 +15,6 @@ use crate::context::Context;
 use crate::effects::{Effects, PartitionAction};
 
 impl Partition {
-    pub(crate) fn bulk(&self) -> &Bulk<Instant> {
-        &self.bulk
-    }
-
-    pub(crate) fn bulk_mut(&mut self) -> &mut Bulk<Instant> {
-        &mut self.bulk
-    }
-
     /// Decides, before the first record is appended, whether the partition may get a bulk fill. If
     /// so, it copies while its state is still LOG_TRUNCATION instead of MIRRORING. This is a guess,
     /// because only the first Fetch response shows the holes.
@@ -35,7 +27,7 @@ impl Partition {
 
     fn may_need_bulk(&self, cx: &Context) -> bool {
         let name = &self.name;
-        if !self.recorded.is_new() || cx.topics.tombstones_kept(&name.topic).is_none() {
+        if !self.recorded.value().is_new() || cx.topics.tombstones_kept(&name.topic).is_none() {
             return false;
         }
 

@@ -2,6 +2,7 @@
 //! lifecycle, its queue of fetched batches, both leaders, and the append machine. The submodules
 //! add one concern each, and the other components of the mirror send the requests.
 
+mod audience;
 mod bulk;
 mod data_loss;
 mod destination_leader;
@@ -44,6 +45,7 @@ use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 use truemirror_host::random::random;
 use truemirror_metrics::PartitionMetrics;
 
+pub(crate) use self::audience::{Audience, AudienceWatch};
 use self::destination_leader::DestinationLeader;
 use self::gap::Gap;
 pub(crate) use self::gap::{OwnEnd, Reader};
@@ -73,7 +75,7 @@ pub(crate) struct Partition {
     destination_topic_id: TopicId,
     lifecycle: Lifecycle<Instant>,
     /// The partition's state in the state topic, and the pending writes to it.
-    recorded: Recorded,
+    pub(crate) recorded: Recorded,
     machine: AppendMachine,
     /// Issues the permits that pending writes check before they are sent. It is replaced together
     /// with the append machine, which revokes them.
@@ -81,20 +83,20 @@ pub(crate) struct Partition {
     /// Increases each time the append machine finds out where to continue, or is replaced.
     /// Responses to Produce requests that were sent before that are dropped.
     position_id: u64,
-    source: SourceLeader,
-    destination: DestinationLeader,
-    queue: Queue,
-    logs: Logs,
+    pub(crate) source: SourceLeader,
+    pub(crate) destination: DestinationLeader,
+    pub(crate) queue: Queue,
+    pub(crate) logs: Logs,
     source_starts: SourceStarts<Instant>,
     /// What this process has copied since the mirror last started on this topic.
     own_turn: OwnTurn,
     /// The requests that may still reach the destination, against which a stop needs an epoch
     /// barrier.
-    late_requests: LateRequests<Instant>,
+    pub(crate) late_requests: LateRequests<Instant>,
     /// Decides whether appends may be sent while control batches are still replicating.
     overlap: Overlap,
     /// The offsets at the end of the destination's log where an append may have landed wrongly.
-    tail: Tail,
+    pub(crate) tail: Tail,
     /// Measures how fast holes are filled.
     hole_pace: HolePace,
     /// When the last warning was logged that the source's transactions make the partition fall
@@ -127,9 +129,11 @@ pub(crate) struct Partition {
     progress: Progress<Instant>,
     /// Tracks what a stop leaves behind on the source. Set from the stop until the next start.
     stop_account: Option<Box<StopAccount>>,
-    gap: Gap,
-    bulk: Bulk<Instant>,
-    samples: Samples,
+    pub(crate) gap: Gap,
+    /// Boxed, because only a partition with a fill in its initial sync has one.
+    pub(crate) audience: Option<Box<AudienceWatch>>,
+    pub(crate) bulk: Bulk<Instant>,
+    pub(crate) samples: Samples,
     takeover: TakeoverState,
     metrics: PartitionMetrics,
 }
@@ -193,6 +197,7 @@ impl Partition {
             progress: Progress::new(Instant::now()),
             stop_account: None,
             gap: Gap::default(),
+            audience: None,
             bulk: Bulk::new(),
             samples: Samples::default(),
             takeover: TakeoverState::default(),
@@ -243,14 +248,6 @@ impl Partition {
         self.lifecycle.state()
     }
 
-    pub(crate) fn recorded(&self) -> &Recorded {
-        &self.recorded
-    }
-
-    pub(crate) fn recorded_mut(&mut self) -> &mut Recorded {
-        &mut self.recorded
-    }
-
     pub(crate) fn machine(&self) -> &AppendMachine {
         &self.machine
     }
@@ -261,22 +258,6 @@ impl Partition {
 
     pub(crate) fn position_id(&self) -> u64 {
         self.position_id
-    }
-
-    pub(crate) fn source(&self) -> &SourceLeader {
-        &self.source
-    }
-
-    pub(crate) fn source_mut(&mut self) -> &mut SourceLeader {
-        &mut self.source
-    }
-
-    pub(crate) fn destination(&self) -> &DestinationLeader {
-        &self.destination
-    }
-
-    pub(crate) fn destination_mut(&mut self) -> &mut DestinationLeader {
-        &mut self.destination
     }
 
     pub(crate) fn lane(&self, cx: &Context) -> Option<LaneKey> {
@@ -295,18 +276,6 @@ impl Partition {
             .lane(cx.parts.config.append.acks, self.name.partition)
     }
 
-    pub(crate) fn queue(&self) -> &Queue {
-        &self.queue
-    }
-
-    pub(crate) fn queue_mut(&mut self) -> &mut Queue {
-        &mut self.queue
-    }
-
-    pub(crate) fn logs(&self) -> &Logs {
-        &self.logs
-    }
-
     /// The offsets of both logs, with the newest known end offsets of the source. Only for display
     /// to operators: these may come from ListOffsets, so no fetch has confirmed that they belong to
     /// the log that was copied.
@@ -318,44 +287,12 @@ impl Partition {
         }
     }
 
-    pub(crate) fn logs_mut(&mut self) -> &mut Logs {
-        &mut self.logs
-    }
-
-    pub(crate) fn tail(&self) -> &Tail {
-        &self.tail
-    }
-
-    pub(crate) fn tail_mut(&mut self) -> &mut Tail {
-        &mut self.tail
-    }
-
-    pub(crate) fn late_requests_mut(&mut self) -> &mut LateRequests<Instant> {
-        &mut self.late_requests
-    }
-
     pub(crate) fn source_ends_at(&self) -> Option<i64> {
         self.source_ends_at
     }
 
     pub(crate) fn source_end_listed(&mut self, end: i64) {
         self.listed_source_end = end;
-    }
-
-    pub(crate) fn gap(&self) -> &Gap {
-        &self.gap
-    }
-
-    pub(crate) fn gap_mut(&mut self) -> &mut Gap {
-        &mut self.gap
-    }
-
-    pub(crate) fn samples(&self) -> &Samples {
-        &self.samples
-    }
-
-    pub(crate) fn samples_mut(&mut self) -> &mut Samples {
-        &mut self.samples
     }
 
     pub(crate) fn takeover(&self) -> &TakeoverState {
@@ -691,7 +628,7 @@ impl Partition {
     fn age(&mut self, now: Instant) -> Option<Duration> {
         // After a permanent failure the age is unknown, because a repair can delete all mirrored
         // records before this partition restarts.
-        if self.recorded().value().has_failed_for_good() || self.has_unreplicated_source {
+        if self.recorded.value().has_failed_for_good() || self.has_unreplicated_source {
             return None;
         }
 

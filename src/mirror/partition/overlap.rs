@@ -76,7 +76,7 @@ impl Partition {
         // the last stable offset for a switch or failover. A comparison of both logs could not tell
         // those placeholders from ones that an overlapped request wrote at the wrong offset.
         let is_plain_copy = self.fill_stage() == FillStage::None
-            && !self.recorded.is_new()
+            && !self.recorded.value().is_new()
             && self.undecided().is_none();
         cx.parts.config.append.overlap && is_plain_copy && has_followers()
     }

@@ -711,7 +711,7 @@ mod tests {
             for end_offset in 1..=100 {
                 harness.queue(key, end_offset);
             }
-            let queue = harness.partition(key).queue_mut();
+            let queue = &mut harness.partition(key).queue;
             if is_dropped {
                 queue.clear(Some(0), false);
             }

@@ -273,7 +273,7 @@ impl Summary {
             let lag = partition.lag_records();
             // Only a partition without lag counts as unresponsive here. Partitions with a backlog
             // are fetched one after another, so it is normal that they have no recent response.
-            let is_silent = lag <= Some(0) && partition.source().is_silent(now, long_poll(cx));
+            let is_silent = lag <= Some(0) && partition.source.is_silent(now, long_poll(cx));
             let waits = is_silent || !source_reachable || partition.stands_still();
 
             match partition.shown_state() {

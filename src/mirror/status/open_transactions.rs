@@ -56,7 +56,7 @@ fn held_back_at(partition: &Partition, offset: i64) -> Option<HeldBack<Instant>>
 /// Returns since when a MIRRORING partition has been blocked by an open transaction, or `None` if
 /// it is not blocked. The time starts again when the last stable offset advances.
 fn held_back_now(partition: &Partition, now: Instant) -> Option<HeldBack<Instant>> {
-    let logs = partition.logs();
+    let logs = &partition.logs;
     let has_open_transaction = partition.shown_state() == PartitionState::Mirroring
         && matches!(partition.state(), State::Copying { .. })
         && logs.undecided() > Some(0);
@@ -97,7 +97,7 @@ impl OpenTransactions {
 
             let is_due =
                 waited >= STALLED_AFTER && held.asked_at.is_none_or(|at| at + READ_EVERY <= now);
-            if is_due && let Some(broker) = partition.source().broker() {
+            if is_due && let Some(broker) = partition.source.broker() {
                 held.asked_at = Some(now);
                 by_broker.entry(broker).or_default().push(Query {
                     tag: partition.tag(),

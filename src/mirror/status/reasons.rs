@@ -24,6 +24,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_takeover::stuck_watermarks::StuckWatermark;
 use truemirror_wire::error_code::ErrorCode;
 
+use crate::audience;
 use crate::context::Context;
 use crate::keys::{FetcherKey, LaneKey};
 use crate::partition::Partition;
@@ -84,7 +85,7 @@ pub(super) fn status(
         next_retry_seconds: retry_at.map(|at| at.saturating_duration_since(now).as_secs_f64()),
         permanent: match state {
             State::Failed(failure) => failure.is_permanent(),
-            _ => *state == State::Resting && partition.recorded().value().has_failed_for_good(),
+            _ => *state == State::Resting && partition.recorded.value().has_failed_for_good(),
         },
         source_log_start_offset: logs.source_start,
         source_last_stable_offset: logs.source_ends.map(|ends| ends.last_stable_offset),
@@ -96,11 +97,9 @@ pub(super) fn status(
         lag_records: partition.lag_records(),
         undecided_records: logs.undecided(),
         open_transaction: state.held_back_by().cloned(),
-        verified: partition.samples().status(
-            partition.destination_topic_id(),
-            partition.logs(),
-            now,
-        ),
+        verified: partition
+            .samples
+            .status(partition.destination_topic_id(), &partition.logs, now),
         records_mirrored: partition.metrics().records_mirrored.get(),
         // If the source has never responded, the time since startup must not be reported as the
         // lag, because it would be mistaken for the potential data loss.
@@ -124,6 +123,7 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason
         .map(|failure| failure.reason.clone());
     failure
         .or_else(|| takeover(partition, now))
+        .or_else(|| audience::reason(partition, cx))
         .or_else(|| bulk_fill(partition, now, cx))
         .or_else(|| partition.gap_reason(now))
         .or_else(|| filling(partition, now).map(Reason::without_code))
@@ -133,7 +133,7 @@ fn waits_for(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason
 fn reason_of_state(partition: &Partition, cx: &Context) -> Option<Reason> {
     let facts = match partition.shown_state() {
         PartitionState::Failed => {
-            return partition.recorded().value().reason.as_deref().cloned();
+            return partition.recorded.value().reason.as_deref().cloned();
         }
         PartitionState::Unknown => {
             "waiting for the state topic on the destination: truemirror is loading it or cannot \
@@ -184,13 +184,13 @@ fn bulk_fill(partition: &Partition, now: Instant, cx: &Context) -> Option<Reason
             format!("control records fill the holes, which is slow: {text}"),
         )
     });
-    let progress = partition.bulk().reason(now);
+    let progress = partition.bulk.reason(now);
     if progress.is_none() && blocker.is_none() {
         return None;
     }
 
     let is_blocked = is_stalled(partition)
-        && partition.bulk().gate() != Gate::Shut
+        && partition.bulk.gate() != Gate::Shut
         && partition.state().copies()
         && partition.lag_records() > Some(0);
     let stall_cause = is_blocked.then(|| Reason::without_code(stall_cause(partition, cx)));
@@ -206,7 +206,7 @@ fn loss_or_lag_cause(
     cx: &Context,
 ) -> Option<Reason> {
     let state = partition.state();
-    let data_loss = partition.recorded().value().data_loss;
+    let data_loss = partition.recorded.value().data_loss;
     if let Some(loss) = data_loss.reason(&cx.name, &partition.name().topic) {
         return Some(loss);
     }
@@ -241,12 +241,12 @@ fn quota(partition: &Partition, limits: &Limits, cx: &Context) -> Option<Reason>
     let leaders = [
         (
             &cx.parts.destination,
-            partition.destination().broker(),
+            partition.destination.broker(),
             "producer_byte_rate",
         ),
         (
             &cx.parts.source,
-            partition.source().broker(),
+            partition.source.broker(),
             "consumer_byte_rate",
         ),
     ];
@@ -261,9 +261,8 @@ fn quota(partition: &Partition, limits: &Limits, cx: &Context) -> Option<Reason>
 
 /// The reason if catch-up is being throttled because the destination broker responds slowly.
 fn back_off(partition: &Partition, limits: &Limits, now: Instant, cx: &Context) -> Option<String> {
-    let is_behind = partition.is_copied()
-        && !partition.queue().is_empty()
-        && partition.lag(now) > EXPLAINED_LAG;
+    let is_behind =
+        partition.is_copied() && !partition.queue.is_empty() && partition.lag(now) > EXPLAINED_LAG;
     let lane = partition.lane(cx)?;
     if !is_behind || !limits.backing_off.contains(&lane) {
         return None;
@@ -283,15 +282,15 @@ fn slow_side(partition: &Partition, now: Instant, cx: &Context) -> Option<String
         return None;
     }
 
-    let has_records = !partition.queue().is_empty() || !partition.is_drained();
+    let has_records = !partition.queue.is_empty() || !partition.is_drained();
     if has_records {
-        let broker = partition.destination().broker()?;
+        let broker = partition.destination.broker()?;
         return Some(format!(
             "limited by the append rate of destination broker {broker}"
         ));
     }
 
-    let source = partition.source();
+    let source = &partition.source;
     if source.is_silent(now, cx.parts.config.fetch.max_wait) {
         return None;
     }
@@ -308,7 +307,7 @@ fn distant_source(
     now: Instant,
     cx: &Context,
 ) -> Option<String> {
-    let round_trip = limits.round_trips.get(&partition.source().fetcher()?)?;
+    let round_trip = limits.round_trips.get(&partition.source.fetcher()?)?;
     if !partition.is_copied() || partition.lag(now) <= EXPLAINED_LAG {
         return None;
     }
@@ -330,7 +329,7 @@ fn is_stalled(partition: &Partition) -> bool {
 /// The cause from the last check, unless the partition has caught up since or has no work.
 fn stuck_watermark(partition: &Partition) -> Option<&StuckWatermark> {
     let waits = partition.state().has_work() && !partition.is_settled_on_destination();
-    partition.destination().stuck_watermark().filter(|_| waits)
+    partition.destination.stuck_watermark().filter(|_| waits)
 }
 
 /// The first stage of the data path at which a stalled partition is blocked.
@@ -346,7 +345,7 @@ fn stall_cause(partition: &Partition, cx: &Context) -> String {
     if !cx.ownership.owns(name) {
         return "waiting to reach the group coordinator on the destination".to_owned();
     }
-    if !partition.recorded().is_settled() {
+    if !partition.recorded.is_settled() {
         return "waiting for the coordinator of the state topic to write its state".to_owned();
     }
     if partition.state().works() && !cx.topics.is_held(&name.topic) {
@@ -362,7 +361,7 @@ fn stall_cause(partition: &Partition, cx: &Context) -> String {
         );
     }
 
-    if !partition.is_settled_on_destination() || !partition.queue().is_empty() {
+    if !partition.is_settled_on_destination() || !partition.queue.is_empty() {
         return format!("waiting for destination broker {broker} or its followers");
     }
 
@@ -374,8 +373,8 @@ fn stall_cause(partition: &Partition, cx: &Context) -> String {
 
 /// The reason if the source has further offsets but returns no usable batch for them.
 fn missing_batch(partition: &Partition) -> Option<String> {
-    let ends = partition.logs().source_ends?;
-    let reading = partition.queue().reading();
+    let ends = partition.logs.source_ends?;
+    let reading = partition.queue.reading();
     if reading.is_at_fillers() {
         return Some(format!(
             "waiting for the upstream mirror to remove its fillers from offset {} onward; if that \
@@ -429,7 +428,7 @@ fn filling(partition: &Partition, now: Instant) -> Option<String> {
         );
     }
 
-    let hole = partition.queue().next_hole()?;
+    let hole = partition.queue.next_hole()?;
     let (first, since) = hole.begun?;
     describe(
         "filling offsets without records",
@@ -465,7 +464,7 @@ mod tests {
             "source broker 1 or the network link",
         );
         let round_trips = [(
-            harness.partition(key).source().fetcher().unwrap(),
+            harness.partition(key).source.fetcher().unwrap(),
             Duration::from_secs(1),
         )]
         .into();

@@ -35,7 +35,7 @@ pub(crate) fn read_resting_ends(partitions: &mut Partitions, cx: &Context, effec
             continue;
         }
         if !partition.has_same_topics(cx) {
-            partition.logs_mut().source_ends = None;
+            partition.logs.source_ends = None;
             continue;
         }
 
@@ -45,7 +45,7 @@ pub(crate) fn read_resting_ends(partitions: &mut Partitions, cx: &Context, effec
                 .or_default()
                 .push(partition.target());
         }
-        if let Some(broker) = partition.destination().broker() {
+        if let Some(broker) = partition.destination.broker() {
             at_destination
                 .entry(broker)
                 .or_default()
@@ -94,8 +94,8 @@ pub(crate) fn resting_ends_read(
 
     for (tag, ends) in source {
         if let Some(partition) = partitions.current(*tag) {
-            partition.logs_mut().source_ends = Some(*ends);
-            partition.source_mut().set_listed_ends(None);
+            partition.logs.source_ends = Some(*ends);
+            partition.source.set_listed_ends(None);
         }
     }
     for (tag, high_watermark) in destination {

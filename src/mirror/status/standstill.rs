@@ -22,9 +22,9 @@ fn waits(partition: &Partition, now: Instant, long_poll: Duration) -> bool {
     match partition.state() {
         State::Resting | State::Failed(_) => false,
         state @ State::Copying { .. } => {
-            partition.logs().lag() != Some(0)
+            partition.logs.lag() != Some(0)
                 || state.held_back_by().is_some()
-                || partition.source().is_silent(now, long_poll)
+                || partition.source.is_silent(now, long_poll)
         }
         State::Unknown
         | State::Aligning { .. }

@@ -19,7 +19,7 @@ use crate::timed_cluster::TimedCluster;
 const OUTDATED_AFTER: Duration = Duration::from_secs(2);
 
 fn has_outdated_ends(partition: &Partition, now: Instant) -> bool {
-    partition.source().is_silent(now, OUTDATED_AFTER)
+    partition.source.is_silent(now, OUTDATED_AFTER)
         && partition.state().copies()
         && partition.lag_records() > Some(0)
 }
@@ -34,7 +34,7 @@ pub(crate) fn read_unfetched_ends(partitions: &Partitions, cx: &Context, effects
     for partition in partitions.iter() {
         if has_outdated_ends(partition, now)
             && partition.has_same_topics(cx)
-            && let Some(broker) = partition.source().broker()
+            && let Some(broker) = partition.source.broker()
         {
             by_broker
                 .entry(broker)
@@ -61,7 +61,7 @@ pub(crate) fn read_unfetched_ends(partitions: &Partitions, cx: &Context, effects
 pub(crate) fn unfetched_ends_read(partition: &mut Partition, ends: SourceEnds) {
     // A Fetch response with newer end offsets may have arrived since the request was sent.
     if has_outdated_ends(partition, Instant::now()) {
-        partition.source_mut().set_listed_ends(Some(ends));
+        partition.source.set_listed_ends(Some(ends));
     }
 }
 

@@ -88,7 +88,7 @@ pub(super) fn inputs(
     let high_watermark = if has_fillers {
         None
     } else {
-        partition.logs().destination_high_watermark
+        partition.logs.destination_high_watermark
     };
     let stop_waits = partition
         .lifecycle()
@@ -102,22 +102,21 @@ pub(super) fn inputs(
         is_positioned: machine.is_positioned(),
         is_silent: partition.is_drained() && !partition.owes_trim(cx),
         lacks_records: can_append
-            && partition.queue().is_empty()
+            && partition.queue.is_empty()
             && partition.is_drained()
             && !is_in_backlog,
         source_is_silent: partition
-            .source()
+            .source
             .is_silent(now, cx.parts.config.fetch.max_wait)
             || cx.parts.source_contact.is_down(),
         high_watermark,
-        may_decide: cx.ownership.owns(name)
-            && (!has_fillers || partition.bulk().may_write_barrier()),
+        may_decide: cx.ownership.owns(name) && (!has_fillers || partition.bulk.may_write_barrier()),
         is_same_topic: compare_topic_ids(
             partition.destination_topic_id(),
             Some(current_topic_id),
             0,
         ) == TopicIdentity::Same,
-        may_write: partition.recorded().is_settled_at(PartitionState::Stopping)
+        may_write: partition.recorded.is_settled_at(PartitionState::Stopping)
             && partition.fill_stage() == FillStage::None
             && !stop_waits,
     }
@@ -206,18 +205,18 @@ fn handle_source_ends(
             if partition.machine().is_positioned()
                 && ends.high_watermark < partition.machine().acknowledged_end() =>
         {
-            partition.source_mut().responded(Instant::now());
+            partition.source.responded(Instant::now());
             Event::SourceUnresponsive
         }
         (Ok(ends), _) => {
-            partition.source_mut().responded(Instant::now());
-            partition.source_mut().set_listed_ends(Some(ends));
+            partition.source.responded(Instant::now());
+            partition.source.set_listed_ends(Some(ends));
             Event::SourceEnds(ends)
         }
         // The request timed out while the process was suspended, so it says nothing about the
         // source.
         (Err(_), _) if effects.was_frozen() => {
-            partition.source_mut().responded(Instant::now());
+            partition.source.responded(Instant::now());
             Event::SourceUnresponsive
         }
         (Err(_), _) if source_liveness::is_gone(partition, cx) => {

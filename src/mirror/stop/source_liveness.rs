@@ -35,7 +35,7 @@ pub(super) fn has_stayed_down(partition: &Partition, cx: &Context) -> bool {
 /// wait for the source.
 pub(super) fn is_gone(partition: &Partition, cx: &Context) -> bool {
     let full_wait = RECORDS.saturating_add(cx.parts.config.fetch.max_wait);
-    has_stayed_down(partition, cx) || partition.source().responded_at().elapsed() > full_wait
+    has_stayed_down(partition, cx) || partition.source.responded_at().elapsed() > full_wait
 }
 
 /// Reads the end offsets of the source's logs. If their leader returns none and no broker has

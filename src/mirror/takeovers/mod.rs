@@ -114,8 +114,8 @@ fn order_for(
         return jump(lead_in.end_offset);
     }
 
-    let queue = partition.queue();
-    let logs = partition.logs();
+    let queue = &partition.queue;
+    let logs = &partition.logs;
     // Two cases need ordinary appends. Records beyond the last stable offset, which are copied for
     // a switch or failover, are filtered with their own list of transactions. And a fill that has
     // begun with placeholder data records must be completed the same way.
@@ -136,7 +136,7 @@ fn order_for(
         return None;
     }
 
-    let source = partition.source();
+    let source = &partition.source;
     let stable = logs.source_ends.map_or(end, |ends| ends.last_stable_offset);
     Some(TakeoverOrder {
         broker,
@@ -171,7 +171,7 @@ fn is_ready(partition: &Partition, cx: &Context) -> bool {
         && partition.is_drained()
         && partition.is_replicated()
         && (partition.may_append() || partition.state().lead_in().is_some())
-        && !partition.recorded().may_lack_gap()
+        && !partition.recorded.may_lack_gap()
         && !lacks_goal
         && !cx.is_ending
         && cx.topics.is_held(&name.topic)

@@ -28,7 +28,7 @@ async fn an_epoch_unknown_to_the_source_leader_triggers_a_comparison_not_a_failu
     harness.agree(key, 10);
     let partition = harness.partition(key);
     assert_eq!(
-        partition.queue().reading().epoch,
+        partition.queue.reading().epoch,
         LeaderEpoch::NONE,
         "not asked with it again"
     );
@@ -41,7 +41,7 @@ async fn the_fetch_after_expired_source_records_sends_no_last_fetched_epoch() {
     let key = harness.mirroring(10);
     harness.lead(Side::Source, 1, 2);
     harness.mirror.follow_source_leaders();
-    let offset = harness.partition(key).queue().reading().offset;
+    let offset = harness.partition(key).queue.reading().offset;
     harness.respond(
         key,
         PartitionResponse::SourceLog {
@@ -49,7 +49,7 @@ async fn the_fetch_after_expired_source_records_sends_no_last_fetched_epoch() {
             log: Some(20..30),
         },
     );
-    let reading = &harness.partition(key).queue().reading();
+    let reading = &harness.partition(key).queue.reading();
     assert_eq!((reading.offset, reading.epoch), (20, LeaderEpoch::NONE));
     assert!(!harness.partition(key).may_append());
     harness.fetched(key, response(30, 30, Vec::new()));
@@ -78,7 +78,7 @@ async fn only_a_broker_that_has_the_partition_shows_that_the_source_is_reachable
 async fn expired_offsets_are_saved_in_the_state_topic_before_placeholders_fill_them() {
     let mut harness = Harness::new();
     let key = harness.mirroring(10);
-    let offset = harness.partition(key).queue().reading().offset;
+    let offset = harness.partition(key).queue.reading().offset;
     harness.respond(
         key,
         PartitionResponse::SourceLog {
@@ -86,7 +86,7 @@ async fn expired_offsets_are_saved_in_the_state_topic_before_placeholders_fill_t
             log: Some(20..30),
         },
     );
-    let write = harness.partition(key).recorded_mut().begin_write().unwrap();
+    let write = harness.partition(key).recorded.begin_write().unwrap();
     harness.fill(key);
     assert!(!harness.partition(key).machine().is_filling());
     harness.written(key, write, Ok(Ok(1)));
@@ -96,7 +96,7 @@ async fn expired_offsets_are_saved_in_the_state_topic_before_placeholders_fill_t
 
 /// Returns the first offset and the end offset of the next hole to fill.
 fn hole(harness: &mut Harness, key: PartitionKey) -> Option<(i64, i64)> {
-    let hole = harness.partition(key).queue().next_hole()?;
+    let hole = harness.partition(key).queue.next_hole()?;
     Some((hole.first_offset, hole.end_offset))
 }
 
@@ -131,10 +131,7 @@ async fn empty_fetches_trigger_an_uncommitted_read_only_if_a_transaction_is_open
             harness.fetched(key, response(30, end, Vec::new()));
             harness.pass(TICK);
         }
-        assert_eq!(
-            harness.partition(key).queue().reading().is_probed(),
-            is_open
-        );
+        assert_eq!(harness.partition(key).queue.reading().is_probed(), is_open);
     }
     for (end_offset, found) in [(10, None), (30, Some((10, 30)))] {
         harness.respond(key, PartitionResponse::Hole(10..end_offset));
@@ -150,7 +147,7 @@ async fn source_truncation_fails_the_partition_only_if_it_removes_mirrored_recor
         harness.queue(key, 50);
         let respond = |harness: &mut Harness, end| {
             if by_offset {
-                let offset = harness.partition(key).queue().reading().offset;
+                let offset = harness.partition(key).queue.reading().offset;
                 harness.respond(
                     key,
                     PartitionResponse::SourceLog {
@@ -164,7 +161,7 @@ async fn source_truncation_fails_the_partition_only_if_it_removes_mirrored_recor
             let partition = harness.partition(key);
             let failure = partition.state().failure();
             let is_permanent = failure.map(|failure| failure.is_permanent());
-            (partition.queue().reading().offset, is_permanent)
+            (partition.queue.reading().offset, is_permanent)
         };
         let machine = harness.partition(key).machine().clone();
         harness.partition(key).machine_mut().leader_moved();
@@ -210,17 +207,17 @@ async fn a_long_queue_counts_as_a_backlog_until_it_is_empty() {
     let mut harness = Harness::new();
     let key = harness.mirroring(0);
     let mut end = 0;
-    while !harness.partition(key).queue().is_backlog() {
+    while !harness.partition(key).queue.is_backlog() {
         end += 1_000;
         harness.queue(key, end);
     }
-    let queue = harness.partition(key).queue_mut();
+    let queue = &mut harness.partition(key).queue;
     while !queue.is_empty() {
         assert!(queue.is_backlog());
         queue.send();
     }
     harness.queue(key, end + 1);
-    assert!(!harness.partition(key).queue().is_backlog());
+    assert!(!harness.partition(key).queue.is_backlog());
 }
 
 #[tokio::test(start_paused = true)]
@@ -317,7 +314,7 @@ async fn placeholder_records_that_another_mirror_wrote_to_the_source_are_not_cop
         let mut outcome = response(20, 20, Vec::new());
         outcome.partitions[0].batches.push(batch);
         harness.fetched(key, outcome);
-        assert!(harness.partition(key).queue().is_empty());
+        assert!(harness.partition(key).queue.is_empty());
         assert!(
             harness
                 .status(key)

@@ -210,7 +210,7 @@ impl Harness {
 
     /// Changes the partition's view of its stored state, without running any resulting action.
     pub(super) fn record(&mut self, key: PartitionKey, change: impl FnOnce(&mut PartitionValue)) {
-        let recorded = self.partition(key).recorded_mut();
+        let recorded = &mut self.partition(key).recorded;
         let mut value = recorded.value().clone();
         change(&mut value);
         recorded.read(value);
@@ -241,7 +241,7 @@ impl Harness {
     pub(super) fn end_read(&mut self, key: PartitionKey, end: i64) {
         let partition = self.partition(key);
         let tag = partition.tag();
-        let (_, leader_epoch) = partition.destination().leader().unwrap();
+        let (_, leader_epoch) = partition.destination.leader().unwrap();
         let read = EndRead {
             leader_epoch,
             log_end_offset: end,
@@ -265,7 +265,7 @@ impl Harness {
     pub(super) fn agree(&mut self, key: PartitionKey, end: i64) {
         let partition = self.partition(key);
         let tag = partition.tag();
-        let pair = partition.source().fetcher().unwrap();
+        let pair = partition.source.fetcher().unwrap();
         self.handle(Response::Partitions(vec![(
             tag,
             PartitionResponse::Producer(Some(None)),
@@ -298,7 +298,7 @@ impl Harness {
 
     /// Like `fill`, and then reports that the destination's log ends just before the hole.
     pub(super) fn begin_fill(&mut self, key: PartitionKey) {
-        let hole = self.partition(key).queue().next_hole().unwrap();
+        let hole = self.partition(key).queue.next_hole().unwrap();
         self.fill(key);
         self.mirror.work();
         self.end_read(key, hole.first_offset);
@@ -306,7 +306,7 @@ impl Harness {
 
     /// Delivers the source leader's response to the partition's long-polling fetch.
     pub(super) fn fetched(&mut self, key: PartitionKey, outcome: FetchOutcome) {
-        let offset = self.partition(key).queue().reading().offset;
+        let offset = self.partition(key).queue.reading().offset;
         let lane = self.poll(key).0;
         self.fetch_ended(key, (lane, Duration::ZERO), offset, outcome);
     }
@@ -318,7 +318,7 @@ impl Harness {
         offset: i64,
         outcome: FetchOutcome,
     ) {
-        let source = self.partition(key).source();
+        let source = &self.partition(key).source;
         let end = FetchEnd {
             key: source.fetcher().unwrap(),
             lane,
@@ -338,7 +338,7 @@ impl Harness {
     pub(super) fn filled(&mut self, key: PartitionKey, response: FillResponse) {
         let partition = self.partition(key);
         let tag = partition.tag();
-        let broker = partition.destination().broker().unwrap();
+        let broker = partition.destination.broker().unwrap();
         self.handle(Response::Filled(
             MarkerLane {
                 broker,
@@ -350,14 +350,14 @@ impl Harness {
 
     /// Queues records from the next offset to be fetched up to `end_offset`.
     pub(super) fn queue(&mut self, key: PartitionKey, end_offset: i64) {
-        let from = self.partition(key).queue().reading().offset;
+        let from = self.partition(key).queue.reading().offset;
         self.queue_batch(
             key,
             Empties::default()
                 .batch(from, end_offset, usize::MAX, 0)
                 .unwrap(),
         );
-        assert_eq!(self.partition(key).queue().reading().offset, end_offset);
+        assert_eq!(self.partition(key).queue.reading().offset, end_offset);
     }
 
     pub(super) fn queue_batch(&mut self, key: PartitionKey, batch: RawBatch) {
@@ -366,7 +366,7 @@ impl Harness {
             .memory
             .reserve_for(BrokerId(1), batch.bytes.len());
         self.partition(key)
-            .queue_mut()
+            .queue
             .push(Queued::new(batch, Arc::new(reservation)));
     }
 
@@ -408,7 +408,7 @@ impl Harness {
     }
 
     fn poll(&mut self, key: PartitionKey) -> (Lane, bool) {
-        let fetcher = self.partition(key).source().fetcher().unwrap();
+        let fetcher = self.partition(key).source.fetcher().unwrap();
         self.mirror.fetchers.poll(fetcher)
     }
 

@@ -124,7 +124,7 @@ async fn the_recover_command_is_undone_only_by_a_topic_failure_that_comes_after_
         harness
             .mirror
             .handle(Response::StateRead(key, Ok(Some(recovered))));
-        let writes = !harness.partition(key).recorded().is_settled();
+        let writes = !harness.partition(key).recorded.is_settled();
         assert_eq!(writes, is_undone, "{failed_at}, {overtakes}");
     }
 }

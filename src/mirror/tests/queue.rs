@@ -11,7 +11,7 @@ use super::*;
 fn hole_and_records(harness: &mut Harness) -> PartitionKey {
     harness.mirror.cx.parts.config.fetch.partition_max_bytes = 1;
     let key = harness.mirroring(10);
-    let epoch = harness.partition(key).source().epoch();
+    let epoch = harness.partition(key).source.epoch();
     harness.partition(key).push_hole(20, epoch);
     harness.queue(key, 1_000);
     harness.fetched(key, FetchOutcome::default());
@@ -23,7 +23,7 @@ fn hole_and_records(harness: &mut Harness) -> PartitionKey {
 /// The number of queued entries, and their bytes.
 fn queued(harness: &mut Harness, key: PartitionKey) -> (usize, usize) {
     let partition = harness.partition(key);
-    (partition.queue().len(), partition.queue().bytes())
+    (partition.queue.len(), partition.queue.bytes())
 }
 
 #[tokio::test(start_paused = true)]
@@ -52,7 +52,7 @@ async fn the_log_end_of_a_deposed_leader_is_ignored() {
         let key = hole_and_records(&mut harness);
         harness.begin_fill(key);
         harness.pass_at_once(DRAIN);
-        let asked = harness.partition(key).destination().leader();
+        let asked = harness.partition(key).destination.leader();
         if is_deposed {
             // The new leader may lack records that only the old one had acknowledged.
             harness.lead(Side::Destination, 2, 2);
@@ -77,12 +77,7 @@ async fn with_an_overdue_heartbeat_a_stalled_queue_drops_records_but_keeps_offse
     assert_eq!(queued(&mut harness, key), (1, 0));
     assert!(!harness.is_fetching(key));
     assert_eq!(
-        harness
-            .partition(key)
-            .queue()
-            .next_hole()
-            .unwrap()
-            .end_offset,
+        harness.partition(key).queue.next_hole().unwrap().end_offset,
         20
     );
 }
@@ -143,19 +138,19 @@ async fn empty_offsets_are_filled_only_if_all_earlier_records_are_replicated() {
 
         harness.queue(key, 15);
         let partition = harness.partition(key);
-        let span = partition.queue().next_span().unwrap();
+        let span = partition.queue.next_span().unwrap();
         let sent = match acks_all {
             true => partition.machine_mut().append_replicated(&span, 0),
             false => partition.machine_mut().append(&span, 0),
         };
         assert_eq!(sent.unwrap().acks_all, acks_all);
-        partition.queue_mut().send();
+        partition.queue.send();
         let appended = AppendResponse::Appended {
             base_offset: 11,
             repeated: false,
         };
         let _next = partition.machine_mut().answered(11, appended);
-        partition.logs_mut().source_start = Some(source_start);
+        partition.logs.source_start = Some(source_start);
         partition.push_hole(16, LeaderEpoch::NONE);
         harness.fill(key);
         let machine = harness.partition(key).machine_mut();

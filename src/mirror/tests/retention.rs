@@ -14,10 +14,7 @@ async fn filling_up_to_the_source_log_start_ends_if_the_destination_already_star
     harness.step(key, PartitionAction::Reconcile);
     harness.align(key, 4);
     for (destination_start, has_lead_in) in [(0, true), (4, false)] {
-        harness
-            .partition(key)
-            .logs_mut()
-            .compared(4, destination_start);
+        harness.partition(key).logs.compared(4, destination_start);
         harness.step(key, PartitionAction::Begin);
         assert!(harness.partition(key).state().works());
         assert_eq!(
@@ -45,8 +42,8 @@ async fn records_deleted_only_on_the_destination_fail_the_partition() {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
         let partition = harness.partition(key);
-        partition.logs_mut().source_start = Some(source_start);
-        partition.logs_mut().removed_below = Some(removed_by_us);
+        partition.logs.source_start = Some(source_start);
+        partition.logs.removed_below = Some(removed_by_us);
         harness.respond(
             key,
             PartitionResponse::Bounds {

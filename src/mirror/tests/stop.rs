@@ -200,7 +200,7 @@ async fn a_lost_control_batch_response_does_not_block_stopping_pausing_or_reassi
     ] {
         let mut harness = Harness::new();
         let key = harness.mirroring(10);
-        let epoch = harness.partition(key).source().epoch();
+        let epoch = harness.partition(key).source.epoch();
         harness.partition(key).push_hole(20, epoch);
         harness.begin_fill(key);
         harness.pass_at_once(DRAIN);
@@ -219,7 +219,7 @@ async fn a_lost_control_batch_response_does_not_block_stopping_pausing_or_reassi
                 after: After::Pause,
                 ..
             } => {
-                assert!(!harness.partition(key).recorded().is_settled(), "PAUSED")
+                assert!(!harness.partition(key).recorded.is_settled(), "PAUSED")
             }
             _ => assert!(harness.mirror.partitions.get(key).is_none(), "given up"),
         }
@@ -304,11 +304,11 @@ async fn a_rejected_state_write_is_retried_while_a_partition_is_stopping() {
         let recorded = PartitionValue {
             state: found,
             state_epoch: 4,
-            ..harness.partition(key).recorded().value().clone()
+            ..harness.partition(key).recorded.value().clone()
         };
         harness.handle(Response::StateRead(key, Ok(Some(recorded))));
         assert_eq!(*harness.partition(key).state(), state);
-        assert!(!harness.partition(key).recorded().is_settled(), "{wanted}");
+        assert!(!harness.partition(key).recorded.is_settled(), "{wanted}");
     }
 }
 

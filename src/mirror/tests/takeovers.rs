@@ -85,7 +85,7 @@ async fn a_partition_is_idle_while_truemirror_leads_it_and_compares_its_log_afte
     harness.mirror.follow_destination_leaders();
     harness.pass(TICK);
     let partition = harness.partition(key);
-    assert!(partition.machine().is_idle() && partition.queue().is_empty());
+    assert!(partition.machine().is_idle() && partition.queue.is_empty());
     assert!(!partition.is_drained());
 
     harness.lead(Side::Destination, 1, 3);
@@ -95,7 +95,7 @@ async fn a_partition_is_idle_while_truemirror_leads_it_and_compares_its_log_afte
     harness.align(key, 60_000_000);
     let partition = harness.partition(key);
     assert!(partition.is_copied() && !partition.takeover().is_led());
-    assert!(!partition.queue_mut().take_continues_copy());
+    assert!(!partition.queue.take_continues_copy());
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,7 +154,7 @@ async fn a_log_start_above_prefix_limit_is_only_ever_reached_by_joining_as_a_bro
     let find_lead_in = |harness: &mut Harness| {
         harness.align(key, 0);
         harness.on(key, Event::Compared { unread: true });
-        harness.partition(key).logs_mut().compared(START, 0);
+        harness.partition(key).logs.compared(START, 0);
         harness.step(key, PartitionAction::Begin);
         assert!(harness.with(key, crate::takeovers::delays_appends));
     };

@@ -33,6 +33,7 @@ mod masks;
 mod migration;
 mod misplaced;
 mod moved_configs;
+mod privacy;
 mod quiet_partitions;
 mod readiness;
 mod releases;

@@ -10,7 +10,7 @@ use serde::Serialize;
 use truemirror_domain::reasons::Code;
 use truemirror_preflight::survey;
 use truemirror_readiness::{
-    Depth, Finding, Report, Severity, Verdict, cut_off_process, growing_lag,
+    Depth, Finding, Report, Severity, Verdict, cut_off_process, slow_partitions,
 };
 use truemirror_terminal::output::to_json;
 
@@ -143,13 +143,13 @@ async fn report_of(args: &StatusArgs, listener: &ServerArgs) -> Result<Report, O
     let leading = verdicts.iter_mut().filter(|verdict| verdict.leads());
     join_all(leading.map(|verdict| commit_age::add(verdict, listener))).await;
 
-    // Only the process that replicates a partition measures its speed, so the finding about a
-    // growing lag needs the descriptions from all processes.
+    // Only the process that replicates a partition knows why it is slow, so these findings need the
+    // descriptions from all processes.
     if let Ok(Ok(gathered)) = gathered {
         for mirror in &gathered.mirrors {
             let is_same = |verdict: &&mut Verdict| *verdict.mirror == *mirror.mirror_name;
             if let Some(verdict) = verdicts.iter_mut().find(is_same) {
-                verdict.findings.extend(growing_lag(mirror));
+                verdict.findings.extend(slow_partitions(mirror));
             }
         }
     }

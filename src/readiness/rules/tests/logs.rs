@@ -28,7 +28,7 @@ use super::scene::{
 };
 use crate::facts::details::{ReplayState, RescuedRecords};
 use crate::rules::mirror::inspect;
-use crate::rules::topics::slow_partitions::growing_lag;
+use crate::rules::topics::slow_partitions::slow_partitions;
 
 fn in_initial_sync() -> Scene {
     let mut scene = Scene::healthy();
@@ -401,7 +401,7 @@ fn a_partition_with_growing_lag_needs_action() {
     };
 
     assert_eq!(
-        labels(growing_lag(&mirror).as_slice()),
+        labels(slow_partitions(&mirror).as_slice()),
         ["task slow-transactions"]
     );
 }

@@ -38,6 +38,7 @@ struct Inputs {
     duties: Duties,
     /// The ACLs on topics that the mirror syncs.
     synced: BTreeSet<AclRule>,
+    with_fillers: BTreeSet<Arc<str>>,
 }
 
 pub(super) struct Keeper<'k> {
@@ -109,7 +110,15 @@ impl<'k> Keeper<'k> {
             synced = states.model().copied_acls(mirror);
             synced.retain(|rule| rule.resource_type == ResourceType::Topic);
         }
-        Inputs { duties, synced }
+        let mut with_fillers = BTreeSet::new();
+        if self.kind == FenceKind::Read {
+            with_fillers = states.model().topics_with_fillers(mirror);
+        }
+        Inputs {
+            duties,
+            synced,
+            with_fillers,
+        }
     }
 
     /// `read_only` is a task in the status and the metrics. The other fences log their errors, and
@@ -207,7 +216,7 @@ impl<'k> Keeper<'k> {
 
     /// An older process at the other site would sync the read fence to the active cluster.
     async fn require_current_versions(&self) -> Result<(), AclError> {
-        if self.kind != FenceKind::Read {
+        if self.kind != FenceKind::Read || !self.fences.settings.denies_consumers {
             return Ok(());
         }
 

@@ -201,11 +201,13 @@ impl StandbyFences {
     }
 
     fn read_duties(&self, records: &Records) -> Duties {
-        let mut duties = duties_by(records, |_, record| {
-            (self.settings.denies_consumers && may_take_over(record)).then_some(Duty::Enforce)
+        let model = self.context.states.model();
+        let with_fillers = model.topics_with_fillers(&self.context.mirror);
+        let mut duties = duties_by(records, |topic, record| {
+            let is_wanted = self.settings.denies_consumers || with_fillers.contains(topic);
+            (is_wanted && may_take_over(record)).then_some(Duty::Enforce)
         });
 
-        let model = self.context.states.model();
         for topic in model.read_fences(&self.context.mirror).into_keys() {
             // The stop of a topic removes its fences, as it hands the topic to its clients.
             if !records

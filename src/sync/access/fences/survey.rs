@@ -102,6 +102,8 @@ impl<'s> Surveyor<'s> {
         let own_principal = self.context.destination.tools().own_principal();
         let other_principal = self.context.source.tools().own_principal();
         let settings = &self.fences.settings;
+        let is_standby_reader =
+            |principal: &str| settings.standby_readers.matches_principal(principal);
         let mut exemptions = Exemptions {
             identity: Identity {
                 state_topic: self.context.states.topic_name().map_or("", |name| name),
@@ -109,7 +111,7 @@ impl<'s> Surveyor<'s> {
                 is_superuser: false,
             },
             other_principal: other_principal.as_deref(),
-            is_standby_reader: &|principal| settings.standby_readers.matches_principal(principal),
+            is_standby_reader: &is_standby_reader,
         };
 
         // A new principal of truemirror looks like an application at first, and may be denied.
@@ -119,8 +121,20 @@ impl<'s> Surveyor<'s> {
             duties.get(&rule.resource_name) == Some(&Duty::Watch) && !own.contains(&rule.principal)
         });
 
+        let with_fillers = self
+            .context
+            .states
+            .model()
+            .topics_with_fillers(&self.context.mirror);
         let mut unprotected = Vec::new();
         for (topic, _) in duties.iter().filter(|(_, duty)| **duty == Duty::Enforce) {
+            // Not even those who are meant to read the standby may see fillers.
+            exemptions.is_standby_reader = if with_fillers.contains(topic) {
+                &|_| false
+            } else {
+                &is_standby_reader
+            };
+
             let mut applications = self.kind.applications(&acls, topic, exemptions);
             if !applications.lookalikes.is_empty()
                 && let Principal::SuperUser(_) = self.principal.get(self.context).await?
