@@ -40,16 +40,12 @@ site: ""
 
 # All other sections. A change here or in destination restarts the pods.
 config:
-  # The network policy protects both ports instead of authentication. `truemirror check` cannot see it, and warns of the listener.
-  listener:
-    bind: 0.0.0.0:9494
-    insecure: true
+  # One pod listens for commands on 127.0.0.1:9494. Several pods use mutual TLS: docs/guide/kubernetes.md#certificates-of-the-pods.
+  listener: {}
+  # The network policy protects this port, which changes nothing.
   http:
     bind: 0.0.0.0:9495
     insecure: true
-  log:
-    # Keeps the keys and values of records out of the log, the state topic and the output of commands.
-    hide_records: true
 
 # Existing Secrets. The entry NAME becomes the directory /etc/truemirror-NAME. truemirror reads changed files without a restart.
 secrets: {}
@@ -59,6 +55,8 @@ secrets: {}
   # destination:
   #   - {name: west-cluster-ca-cert, keys: [ca.crt]}
   #   - {name: truemirror}
+  # Your own tls.crt, tls.key and ca.crt for several pods:
+  # listener: truemirror-pods
 
 # The number of pods, unless besideBrokers names pods.
 replicas: 1
@@ -89,7 +87,7 @@ strimzi:
   extraAcls: []
 
 networkPolicy:
-  # Without the policy, any pod can stop mirrors, unless config.listener has TLS and authentication.
+  # Without the policy, any pod can read the metrics and the status page.
   enabled: true
   # The namespace that may access the metrics and the status page.
   monitoringNamespace: monitoring

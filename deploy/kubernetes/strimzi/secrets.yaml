@@ -13,6 +13,9 @@ spec:
             - name: destination
               mountPath: /etc/truemirror-destination
               readOnly: true
+            - name: listener
+              mountPath: /etc/truemirror-listener
+              readOnly: true
             - name: source
               mountPath: /etc/truemirror-source
               readOnly: true
@@ -34,6 +37,10 @@ spec:
                   items:
                     - {key: "user.crt", path: "user.crt"}
                     - {key: "user.key", path: "user.key"}
+        - name: listener
+          secret:
+            secretName: "truemirror-listener"
+            defaultMode: 0440
         - name: source
           secret:
             secretName: "truemirror-source"

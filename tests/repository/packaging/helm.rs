@@ -191,6 +191,46 @@ fn the_values_in_the_manual_render_a_valid_configuration() {
 }
 
 #[test]
+fn no_other_pod_reaches_the_listener_without_a_certificate() {
+    let listener_of = |change: &str| {
+        let rendered = printed(template(ONE, &["--set", change]));
+        let all: Vec<Value> = serde_saphyr::from_multiple(&rendered).unwrap();
+        assert!(of_kind(&all, "Secret").is_empty(), "{rendered}");
+
+        let config = Config::parse("f", file_of(&all), None).unwrap();
+        let pod = &of_kind(&all, "StatefulSet")[0]["spec"]["template"]["spec"];
+        assert!(
+            files(&config.peers)
+                .iter()
+                .all(|file| is_mounted(file, pod))
+        );
+        assert!(!config.listener.insecure);
+        (
+            config.listener,
+            pod["volumes"][0]["secret"]["secretName"].clone(),
+        )
+    };
+
+    let (alone, _) = listener_of("secrets=null");
+    assert!(alone.bind.ip().is_loopback() && alone.tls.is_none());
+
+    for (change, secret) in [
+        ("replicas=2", "truemirror-listener"),
+        (
+            "besideBrokers.pods.0=a,besideBrokers.pods.1=b",
+            "truemirror-listener",
+        ),
+        ("config.listener.bind=0.0.0.0:9494", "truemirror-listener"),
+        ("replicas=2,secrets.listener=own", "own"),
+    ] {
+        let (listener, mounted) = listener_of(change);
+        assert!(listener.bind.ip().is_unspecified(), "{change}");
+        assert!(listener.tls.unwrap().client_ca_file.is_some(), "{change}");
+        assert_eq!(mounted, secret);
+    }
+}
+
+#[test]
 fn pods_restart_only_for_config_changes_that_a_reload_cannot_apply() {
     let pods = |change: &str| {
         let options = ["--show-only", "templates/process.yaml", "--set", change];
@@ -411,8 +451,10 @@ fn the_pre_upgrade_check_uses_the_same_image_and_mounts_as_the_pods() {
             process["containers"][0][field]
         );
     }
-    assert_eq!(check["volumes"][0], process["volumes"][0]);
-    assert_eq!(check["volumes"][1]["configMap"]["name"], "truemirror-check");
+    let [(file, secrets), (_, wanted)] =
+        [check, process].map(|pod| pod["volumes"].as_array().unwrap().split_last().unwrap());
+    assert_eq!(secrets, wanted);
+    assert_eq!(file["configMap"]["name"], "truemirror-check");
 }
 
 #[test]

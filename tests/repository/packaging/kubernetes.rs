@@ -105,7 +105,9 @@ fn each_pod_has_the_files_and_ports_that_its_configuration_uses() {
             };
             assert_eq!(port("listener"), config.listener.bind.port());
             assert_eq!(port("http"), config.http.bind.port());
-            assert!(!config.listener.bind.ip().is_loopback());
+            let has_peers = of_kind(&all, "StatefulSet").len() > 1;
+            assert_eq!(config.listener.bind.ip().is_loopback(), !has_peers);
+            assert_eq!(config.listener.tls.is_some(), has_peers);
             // Other processes reach it by its host name, so the Service must give it one.
             assert_eq!(config.listener.advertised, None);
             assert_eq!(pod["setHostnameAsFQDN"], true);
@@ -142,7 +144,7 @@ pub(super) fn is_mounted(file: &Path, pod: &Value) -> bool {
             .any(|item| item["path"] == name),
         None => {
             volume["configMap"]["name"] == "truemirror"
-                || ["ca.crt", "user.crt", "user.key"].contains(&name)
+                || ["ca.crt", "user.crt", "user.key", "tls.crt", "tls.key"].contains(&name)
         }
     }
 }

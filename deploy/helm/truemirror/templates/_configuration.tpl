@@ -32,7 +32,7 @@ Helm's toToml writes the number 1 of a values file as 1.0, which truemirror refu
 {{- if and .Values.site (not (hasKey .Values.config "site")) }}
 {{- include "truemirror.table" (dict "header" "[site]" "path" "site" "table" dict) }}
 {{- end }}
-{{- range $name, $table := .Values.config }}
+{{- range $name, $table := include "truemirror.config" . | fromJson }}
 {{- if has $name (list "destination" "mirror" "mirrors") }}
 {{- fail (printf "config.%s is not allowed: use the values destination and mirrors" $name) }}
 {{- end }}

@@ -34,7 +34,7 @@ resources:
 
 {{/* The entries of volumeMounts. */}}
 {{- define "truemirror.mounts" }}
-{{- range $directory, $_ := $.Values.secrets }}
+{{- range $directory, $_ := include "truemirror.secrets" $ | fromJson }}
 {{- if eq $directory "configuration" }}
 {{- fail "secrets.configuration has the name of the volume of truemirror.toml: choose another name" }}
 {{- end }}
@@ -50,7 +50,7 @@ resources:
 
 {{/* The volumes of the value secrets. */}}
 {{- define "truemirror.secretVolumes" }}
-{{- range $directory, $secrets := $.Values.secrets }}
+{{- range $directory, $secrets := include "truemirror.secrets" $ | fromJson }}
 - name: {{ $directory }}
   {{- if kindIs "string" $secrets }}
   secret:

@@ -1,6 +1,6 @@
 {{- if .Values.networkPolicy.enabled -}}
-# Only truemirror reaches the listener, which can stop mirrors. Only the namespace of Prometheus reaches the metrics. The network plugin of
-# the cluster must enforce policies. Operators use "kubectl exec".
+# Only truemirror reaches the listener. Only the namespace of Prometheus reaches the metrics. The network plugin of the cluster must
+# enforce policies. Operators use "kubectl exec".
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,7 +1,7 @@
 {{- $values := .Values }}
 {{- $brokers := $values.besideBrokers }}
-{{- if gt (max (len ($brokers.pods | default dict)) $values.replicas) 1 }}
-{{- if or (hasKey $values.destination "broker_id") (dig "group" "member_id" "" $values.config) $values.config.listener.advertised }}
+{{- if include "truemirror.hasSeveralPods" . }}
+{{- if or (hasKey $values.destination "broker_id") (dig "group" "member_id" "" $values.config) ($values.config.listener).advertised }}
 {{- fail "several pods cannot share destination.broker_id, config.group.member_id or config.listener.advertised: remove these values" }}
 {{- end }}
 {{- end }}
@@ -83,7 +83,7 @@ spec:
           {{- end }}
           ports:
             - name: listener
-              containerPort: {{ include "truemirror.port" $values.config.listener }}
+              containerPort: {{ include "truemirror.listenerPort" $ }}
             - name: http
               containerPort: {{ include "truemirror.port" $values.config.http }}
           {{- include "truemirror.containerLimits" $ | trim | nindent 10 }}

@@ -12,7 +12,7 @@ spec:
     {{- include "truemirror.labels" . | nindent 4 }}
   ports:
     - name: listener
-      port: {{ include "truemirror.port" .Values.config.listener }}
+      port: {{ include "truemirror.listenerPort" . }}
       targetPort: listener
     - name: http
       port: {{ include "truemirror.port" .Values.config.http }}

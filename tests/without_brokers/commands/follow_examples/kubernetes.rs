@@ -1,6 +1,6 @@
 //! Tests `point-service` and its manifests with a real kubectl and a real API server. There is no
 //! kubelet, so a mount namespace gives the script what a pod has: the files of its service account,
-//! two variables, and no kubeconfig.
+//! two variables, and no kubeconfig. Also tests the part of the Helm chart that needs an API server.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,8 @@ use truemirror_cli::CommandLine;
 
 use super::{IN_MOUNT_NAMESPACE, Server, announce, example, run};
 use crate::eventually;
+use crate::support::daemon::Daemon;
+use crate::support::operate::offline;
 use crate::support::process::free_port;
 use crate::support::security::TestCa;
 
@@ -117,6 +119,20 @@ impl Kubernetes {
         run(command.args(arguments)).await
     }
 
+    async fn helm(&self, arguments: &[&str]) -> String {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let mut command = self.command(root.join("tests/deploy/tool").to_str().unwrap());
+        command
+            .current_dir(root)
+            .env(
+                "HELM_KUBEAPISERVER",
+                format!("https://127.0.0.1:{}", self.port),
+            )
+            .env("HELM_KUBECAFILE", self.ca.ca_file())
+            .env("HELM_KUBETOKEN", "admin");
+        run(command.arg("helm").args(arguments)).await.unwrap()
+    }
+
     async fn mount_service_account(&self, name: &str) {
         let token = self.admin(&["create", "token", name]).await.unwrap();
         let directory = self.ca.directory();
@@ -196,4 +212,65 @@ async fn the_command_of_the_manifest_moves_the_service_with_its_service_account(
     let error = kubernetes.in_pod(&command, "active", "east").await;
     let error = error.unwrap_err();
     assert!(error.contains("is 'ClusterIP"), "{error}");
+}
+
+#[tokio::test]
+async fn the_certificates_of_the_chart_survive_an_upgrade_and_need_no_flag() {
+    let kubernetes = Kubernetes::start().await;
+    let [destination, source, listener] = [(); 3].map(|()| free_port());
+    let values = format!(
+        "replicas=2,checkBeforeUpgrade=false,image.repository=r,config.http.bind=127.0.0.1:{},\
+         config.listener.bind=0.0.0.0:{listener},\
+         destination.bootstrap_servers={{127.0.0.1:{destination}}},\
+         mirrors.m.source.bootstrap_servers={{127.0.0.1:{source}}},mirrors.m.topics.include={{t}}",
+        free_port()
+    );
+    let install = [
+        "upgrade",
+        "--install",
+        "tm",
+        "deploy/helm/truemirror",
+        "--set",
+        &values,
+    ];
+    let read = async |resource: &str, template: String| {
+        let words = ["get", resource, &format!("-o=go-template={template}")];
+        kubernetes.admin(&words).await.unwrap()
+    };
+    let secret = async |key: &str| {
+        let template = format!("{{{{index .data {key:?} | base64decode}}}}");
+        read("secret/tm-listener", template).await
+    };
+
+    kubernetes.helm(&install).await;
+    let key = secret("tls.key").await;
+    kubernetes.helm(&install).await;
+    assert_eq!(secret("tls.key").await, key);
+    let manifests = kubernetes.helm(&["get", "manifest", "tm"]).await;
+    assert!(!manifests.contains("kind: Secret"), "{manifests}");
+
+    let mount = tempfile::tempdir().unwrap();
+    for key in ["ca.crt", "tls.crt", "tls.key"] {
+        fs::write(mount.path().join(key), secret(key).await).unwrap();
+    }
+    let file = read(
+        "configmap/tm",
+        r#"{{index .data "truemirror.toml"}}"#.to_owned(),
+    )
+    .await;
+    let file = file
+        .replace("/etc/truemirror-listener", mount.path().to_str().unwrap())
+        .replace("0.0.0.0", "127.0.0.1");
+    let mut daemon = Daemon::start(&file);
+    let server = daemon.addr_of("listener ready").await.to_string();
+
+    let pause = ["--topics", "t", "--timeout", "2s"];
+    offline("pause", &daemon.config_file(), &pause).await;
+    daemon
+        .wait_logged(&["command=\"pause\"", "user=\"tm\""])
+        .await;
+
+    let mut stranger = Command::new(env!("CARGO_BIN_EXE_truemirror"));
+    let listing = run(stranger.args(["list", "--timeout", "2s", "--server", &server])).await;
+    assert!(listing.unwrap_err().contains("TLS"));
 }
