@@ -222,6 +222,7 @@ impl View {
             jobs: runs_jobs.then(|| mirror.context.job_reads(mirror.inspector.grace_period())),
             is_periodic_check: occasion == Occasion::PeriodicCheck,
             has_failed_acl_sync: false,
+            is_for_check: false,
             members: self.group.membership().borrow().members.clone(),
             offers: self.group.offers().as_ref().clone(),
         };

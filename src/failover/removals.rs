@@ -16,13 +16,12 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
-use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_inventory::Listed;
 use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata, Topics};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::current_offsets;
-use truemirror_removal::{Preview, Removal, Settings, Subject, Unknown};
+use truemirror_removal::{Preview, Recorded, Removal, Settings, Subject, Unknown};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_takeover::Takeover;
 use truemirror_wire::error_code::ErrorCode;
@@ -249,36 +248,18 @@ impl Previews {
 
         let model = self.context.states.model();
         let mirror = &self.context.mirror;
-        let record = model.topic(mirror, name).unwrap_or_default();
-        let partitions = i32::try_from(topics.destination.partitions.len()).unwrap_or(i32::MAX);
-        let states: Vec<_> = (0..partitions)
-            .filter_map(|index| {
-                let value = model.partition(&MirrorPartition::new(mirror, name, index))?;
-                Some((index, value))
-            })
-            .collect();
-
         let destination_id = metadata.destination.cluster_id.as_ref();
         let earlier = Earlier {
             mirror,
             here: model,
             there: clusters.source_states.as_ref().zip(destination_id),
         };
-        let topic_ids = topics.map(|topic| topic.topic_id);
-        let common_records = earlier.shared(name, topic_ids, partitions);
-        let compaction = earlier.compaction_notes(name, topic_ids);
-
         let subject = Subject {
             settings: &self.settings,
             clusters: clusters.listed.as_ref().map(|listed| &listed.cluster),
             name,
             topics,
-            states: &states,
-            common_records: &common_records,
-            source_began_at: &earlier.source_began_at(name, topic_ids, partitions),
-            compaction: &compaction,
-            has_write_fence: earlier.has_write_fence(name),
-            restored_configs: &record.restored_configs,
+            recorded: &Recorded::of(&earlier, name, topics),
         };
 
         let takeover = self.takeover.as_ref();

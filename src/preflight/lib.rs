@@ -2,7 +2,7 @@
 //! `survey` reads the clusters, `check` reports the problems, and `plan` lists the changes.
 
 pub mod check;
-mod clauses;
 pub mod mirrors;
 pub mod plan;
 pub mod survey;
+mod wording;

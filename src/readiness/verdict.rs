@@ -3,6 +3,7 @@
 //! lists its problems as `Finding`s, each with a severity and a remedy. A pair has two verdicts.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use truemirror_domain::comparison::ClusterComparison;
@@ -12,7 +13,7 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::rules::{InFailover, LossEffect, Rules};
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::TopicPartition;
-use truemirror_kafka::cluster::tools::Grantee;
+use truemirror_kafka::cluster::tools::{Grantee, Tools};
 
 use crate::depth::Depth;
 use crate::topic_losses::TopicLosses;
@@ -60,7 +61,7 @@ pub struct Finding {
     /// Set if the remedy grants a permission to truemirror itself. It is not serialized, because
     /// only `check` needs it, and `check` computes its own findings.
     #[serde(skip)]
-    pub grantee: Option<Grantee>,
+    pub grantee: Option<Arc<Grantee>>,
     /// A switch retries the failed step itself, and completes only if that succeeds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_retried_by_switch: bool,
@@ -91,6 +92,14 @@ impl Finding {
     pub fn about(self, topics: impl IntoIterator<Item: ToString>) -> Self {
         Self {
             topics: topics.into_iter().map(|topic| topic.to_string()).collect(),
+            ..self
+        }
+    }
+
+    /// Marks the remedy as a grant to truemirror on the cluster of `tools`.
+    pub fn granted_by(self, tools: &Tools) -> Self {
+        Self {
+            grantee: tools.grantee(),
             ..self
         }
     }

@@ -93,8 +93,8 @@ impl Subject<'_> {
             .preview_alignment(
                 &key,
                 &state,
-                self.common_records,
-                self.compaction,
+                &self.recorded.common_records,
+                &self.recorded.compaction,
                 policy,
                 timeout,
             )
@@ -208,13 +208,18 @@ impl Subject<'_> {
     /// active cluster, the destination may drop them too, and the partition is left out.
     async fn own_beginnings(&self) -> Result<BTreeMap<i32, Range<i64>>, Unknown> {
         let mut beginnings = BTreeMap::new();
-        if self.source_began_at.values().all(|offset| *offset == 0) {
+        if self
+            .recorded
+            .source_began_at
+            .values()
+            .all(|offset| *offset == 0)
+        {
             return Ok(beginnings);
         }
 
         let copies = self.ends(Side::Destination).await?;
         let originals = self.ends(Side::Source).await?;
-        for (index, began_at) in self.source_began_at {
+        for (index, began_at) in &self.recorded.source_began_at {
             let Some((copy, original)) = copies.get(index).zip(originals.get(index)) else {
                 continue;
             };

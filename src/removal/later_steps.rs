@@ -35,7 +35,7 @@ impl Subject<'_> {
         obstacles.extend(at_source.await?);
 
         let to_copy = logs_to_copy(extent, &self.ends(Side::Source).await?);
-        let operations = destination_operations(extent, &to_copy, self.has_write_fence);
+        let operations = destination_operations(extent, &to_copy, self.recorded.has_write_fence);
         obstacles.extend(
             self.mirroring_blocker(Side::Destination, &operations)
                 .await?,
@@ -118,7 +118,12 @@ impl Subject<'_> {
         let destination = topic_configs(&configs.destination);
         let is_excluded = |key: &str| self.settings.config_exclude.matches(key);
 
-        let held = to_be_held(&source, &destination, self.restored_configs, is_excluded);
+        let held = to_be_held(
+            &source,
+            &destination,
+            &self.recorded.restored_configs,
+            is_excluded,
+        );
         overrides_blocker(self, &destination.effective, held).await
     }
 

@@ -22,5 +22,5 @@ pub use self::creation::may_create;
 pub use self::groups::{ClusterGroupOffsets, GroupMoves, GroupPositions};
 pub use self::needs::Extent;
 pub use self::preview::{Preview, Removal};
-pub use self::subject::{Settings, Subject};
+pub use self::subject::{Recorded, Settings, Subject};
 pub use self::unknown::Unknown;

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_config::{Mirror, NamePatterns};
+use truemirror_coordinator::Earlier;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::records::compaction::CompactionNotes;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
-use truemirror_domain::state_topic::values::PartitionValue;
+use truemirror_domain::state_topic::values::{MirrorPartition, PartitionValue};
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::topics::replication::Replication;
 use truemirror_domain::topics::rescue::rescue_topic;
@@ -71,22 +72,49 @@ pub struct Subject<'a> {
     pub name: &'a Arc<str>,
     /// The topic's metadata on each cluster.
     pub topics: BySide<&'a TopicMetadata>,
+    pub recorded: &'a Recorded,
+}
+
+/// What the state topics of both clusters know about the topic of a removal.
+#[derive(Debug)]
+pub struct Recorded {
     /// The state of each partition, from the state topic.
-    pub states: &'a [(i32, PartitionValue)],
+    pub states: Vec<(i32, PartitionValue)>,
     /// For each partition, the records that both logs are known to have because they were mirrored
     /// earlier.
-    pub common_records: &'a [CommonRecords],
+    pub common_records: Vec<CommonRecords>,
     /// For each partition, the source's log start offset when it became the active cluster. As the
     /// active cluster, it never had any earlier records.
-    pub source_began_at: &'a OffsetsByPartition,
+    pub source_began_at: OffsetsByPartition,
     /// What the state topics say about earlier compaction. It explains missing offsets in a topic
     /// that is not compacted any more.
-    pub compaction: &'a CompactionNotes,
+    pub compaction: CompactionNotes,
     /// The original values of the overridden configs, which are restored when mirroring stops.
-    pub restored_configs: &'a [ConfigChange],
+    pub restored_configs: Vec<ConfigChange>,
     /// True while the ACLs from an earlier switch deny Write on the destination topic, also to
     /// truemirror. The mirror takes over these ACLs before it removes anything.
     pub has_write_fence: bool,
+}
+
+impl Recorded {
+    pub fn of(earlier: &Earlier<'_>, name: &Arc<str>, topics: BySide<&TopicMetadata>) -> Self {
+        let ids = topics.map(|topic| topic.topic_id);
+        let partitions = i32::try_from(topics.destination.partitions.len()).unwrap_or(i32::MAX);
+        let state_of = |index| {
+            let key = MirrorPartition::new(earlier.mirror, name, index);
+            Some((index, earlier.here.partition(&key)?))
+        };
+        let record = earlier.here.topic(earlier.mirror, name).unwrap_or_default();
+
+        Self {
+            states: (0..partitions).filter_map(state_of).collect(),
+            common_records: earlier.shared(name, ids, partitions),
+            source_began_at: earlier.source_began_at(name, ids, partitions),
+            compaction: earlier.compaction_notes(name, ids),
+            restored_configs: record.restored_configs,
+            has_write_fence: earlier.has_write_fence(name),
+        }
+    }
 }
 
 impl<'a> Subject<'a> {
@@ -119,7 +147,11 @@ impl<'a> Subject<'a> {
     }
 
     pub(super) fn state(&self, partition: i32) -> Option<&'a PartitionValue> {
-        let entry = self.states.iter().find(|(index, _)| *index == partition);
+        let entry = self
+            .recorded
+            .states
+            .iter()
+            .find(|(index, _)| *index == partition);
         entry.map(|(_, value)| value)
     }
 
@@ -132,7 +164,7 @@ impl<'a> Subject<'a> {
     /// mirrored earlier.
     pub(super) fn earlier_copy(&self, partition: i32) -> CommonRecords {
         let position = usize::try_from(partition).ok();
-        let common = position.and_then(|position| self.common_records.get(position));
+        let common = position.and_then(|position| self.recorded.common_records.get(position));
         common.copied().unwrap_or_default()
     }
 
@@ -147,6 +179,7 @@ impl<'a> Subject<'a> {
 
     pub(super) fn both_logs(&self, index: i32) -> Sides {
         let compacted_below = self
+            .recorded
             .compaction
             .compacted_below(index, self.earlier_copy(index));
         let logs = self
@@ -185,6 +218,7 @@ impl<'a> Subject<'a> {
     /// Returns the arguments for saving this topic's records in `rescue_topic`.
     pub fn rescue_parts(&self, rescue_topic: Arc<str>, wall_clock_ms: fn() -> i64) -> RescueParts {
         let stale_below = self
+            .recorded
             .states
             .iter()
             .filter_map(|(index, state)| Some((*index, state.data_loss.uncertain_from?)));

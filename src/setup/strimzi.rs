@@ -54,7 +54,7 @@ pub enum StrimziError {
 pub async fn strimzi(config: &Config, args: &StrimziArgs) -> Result<String, StrimziError> {
     let mirrors = selected(config, args.mirror.as_deref())?;
     let destination = connect(Endpoint::destination(config)).await;
-    let destination = destination.map_err(|error| StrimziError::Destination(error.found))?;
+    let destination = destination.map_err(|error| StrimziError::Destination(error.text))?;
 
     let topics = stopped_configs(config, &mirrors, &destination).await;
     destination.cluster.close().await;
@@ -72,14 +72,15 @@ async fn stopped_configs(
     destination: &Connected,
 ) -> Result<BTreeMap<Arc<str>, Values>, String> {
     let states = survey::state::read(&config.state, destination).await;
-    let states = states.map_err(|error| format!("{}: {error}", config.state.topic))?;
+    let states =
+        states.map_err(|error| format!("{}: {}", config.state.topic, error.in_one_line()))?;
     let restored = restored_configs(&states, mirrors, destination);
     if restored.is_empty() {
         return Err("no topic is mirrored yet; start truemirror run first".to_owned());
     }
 
     let names: Vec<Arc<str>> = restored.keys().cloned().collect();
-    let connection = destination.any().await.map_err(|error| error.found)?;
+    let connection = destination.any().await.map_err(|error| error.text)?;
     let mut topics = BTreeMap::new();
     for names in names.chunks(DESCRIBED_AT_ONCE) {
         let described = describe_configs(&connection, names, destination.time_limit).await;

@@ -284,10 +284,6 @@ impl Code {
                 in_failover: InFailover::Warns,
                 ..usual
             },
-            Self::NotFenced => Rules {
-                is_logged: true,
-                ..usual
-            },
             Self::TooManyPartitions => Rules {
                 in_finish: InFinish::BlocksPair,
                 halts_copy: true,
@@ -347,7 +343,7 @@ impl Code {
                 ..usual
             },
             Self::GroupsHidden => Rules {
-                in_check: InCheck::NoRow,
+                in_check: InCheck::Fails,
                 offsets_differ: true,
                 is_logged: true,
                 ..usual
@@ -366,10 +362,7 @@ impl Code {
                 in_failover: InFailover::Warns,
                 ..usual
             },
-            Self::RescuedEarly
-            | Self::ConfigsRejected
-            | Self::BatchLimitLowered
-            | Self::StricterBrokers => Rules {
+            Self::RescuedEarly | Self::ConfigsRejected | Self::BatchLimitLowered => Rules {
                 in_check: InCheck::NoRow,
                 ..usual
             },
@@ -414,7 +407,7 @@ impl Code {
                 in_failover: InFailover::Warns,
                 ..usual
             },
-            Self::CopyExposed => Rules {
+            Self::CopyExposed | Self::NotFenced => Rules {
                 in_check: InCheck::FailsOnBlocker,
                 is_logged: true,
                 ..usual
@@ -452,6 +445,7 @@ impl Code {
             | Self::RetentionRaised
             | Self::RescueIncomplete
             | Self::ConfigNotRestored
+            | Self::StricterBrokers
             | Self::LessDurable => usual,
         }
     }

@@ -2,6 +2,8 @@
 //! paste into a shell. Error messages use them as remedies, and truemirror never runs them.
 //! `grants` has those that grant a permission.
 
+use std::sync::Arc;
+
 use truemirror_domain::gate::Clearance;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::TopicPartition;
@@ -103,11 +105,12 @@ impl Tools {
 
     /// Who receives the permissions of [`Self::grant`]. `None` with IAM, where no command can grant
     /// them.
-    pub fn grantee(&self) -> Option<Grantee> {
-        (!self.has_iam()).then(|| Grantee {
+    pub fn grantee(&self) -> Option<Arc<Grantee>> {
+        let grantee = Grantee {
             server: self.server.as_str().into(),
             principal: self.own_principal(),
-        })
+        };
+        (!self.has_iam()).then(|| Arc::new(grantee))
     }
 
     /// True if our permissions come from an IAM policy.

@@ -4,18 +4,20 @@
 
 use std::collections::BTreeSet;
 
-use truemirror_config::Mirror;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::sync_scope::Selection;
 use truemirror_kafka::admin::default_access::{DefaultAccess, first_acl_advice};
+use truemirror_readiness::Finding;
 
 use super::grants::When;
-use super::missing_permissions::on_cluster;
+use super::missing_permissions::may_alter;
 use super::report::CheckReport;
+use super::report::CheckResult::Warn;
 use crate::survey::acls::{FirstAcls, plan_acls};
-use crate::survey::{Connected, MirrorClusters, SurveyError};
+use crate::survey::{Connected, MirrorClusters, blocker};
 
 /// The maximum number of resource names in a suggested command, which keeps it below the size that
 /// a shell accepts.
@@ -81,10 +83,8 @@ pub(super) async fn acls(
             .map(|_| "truemirror can change ACLs".to_owned())
     });
 
-    ACLS.row(mirror, clusters.source, at_source, report).await;
-    let may_create = ACLS
-        .row(mirror, clusters.destination, at_destination, report)
-        .await;
+    ACLS.row(clusters.source, at_source, report).await;
+    let may_create = ACLS.row(clusters.destination, at_destination, report).await;
 
     let (Ok(Some(source)), Ok(Some(destination))) = (source, destination) else {
         return false;
@@ -133,7 +133,7 @@ fn warn_of_lockout(clusters: &MirrorClusters<'_>, first: &FirstAcls, report: &mu
         DefaultAccess::Unknown => (warning, format!("if the setting is true, {advice}")),
     };
     let remedy = format!("{remedy}\nor {}", ACLS.turn_off);
-    report.warn(ACLS.check, &clusters.mirror.name, found, remedy);
+    report.warn(ACLS.check, found, remedy);
 }
 
 /// Checks that truemirror can read the quotas of both clusters and change those of the destination.
@@ -151,7 +151,7 @@ pub(super) async fn quotas(clusters: &MirrorClusters<'_>, report: &mut CheckRepo
             let count = quotas.as_ref()?.len();
             Some(format!("{count} users and clients have quotas{more}"))
         });
-        QUOTAS.row(mirror, connected, found, report).await;
+        QUOTAS.row(connected, found, report).await;
     }
 
     if !mirror.acls.filter.selects_all_topics() && matches!(source.acls().await, Ok(None)) {
@@ -165,7 +165,7 @@ pub(super) async fn quotas(clusters: &MirrorClusters<'_>, report: &mut CheckRepo
             "if other applications use that cluster, {}",
             QUOTAS.turn_off
         );
-        report.warn(QUOTAS.check, &mirror.name, found, remedy);
+        report.warn(QUOTAS.check, found, remedy);
     }
 }
 
@@ -174,48 +174,37 @@ impl Kind {
     /// not support them. Returns true if the check passed.
     async fn row(
         &self,
-        mirror: &Mirror,
         connected: &Connected,
-        found: Result<Option<String>, &SurveyError>,
+        found: Result<Option<String>, &Finding>,
         report: &mut CheckReport,
     ) -> bool {
         let name = connected.name();
         let outcome = match found {
             Ok(Some(found)) => self.check_permission(connected).await.map(|()| found),
-            Ok(None) => Err(SurveyError::new(self.unsupported, self.upgrade)),
+            Ok(None) => {
+                let text = format!("{name}: {}", self.unsupported);
+                Err(blocker(Code::SyncFailed, text, self.upgrade))
+            }
             Err(error) => Err(error.clone()),
         };
 
         match outcome {
             Ok(found) => {
-                report.ok(self.check, &mirror.name, format!("{name}: {found}"));
+                report.ok(self.check, format!("{name}: {found}"));
                 true
             }
             Err(error) => {
-                let found = format!("{name}: {}", error.found);
-                report.warn(
-                    self.check,
-                    &mirror.name,
-                    found,
-                    error.remedy.or(self.turn_off),
-                );
+                report.add(self.check, Warn, error).or(self.turn_off);
                 false
             }
         }
     }
 
-    async fn check_permission(&self, connected: &Connected) -> Result<(), SurveyError> {
+    async fn check_permission(&self, connected: &Connected) -> Result<(), Finding> {
         if connected.cluster.side() == Side::Source {
             return Ok(());
         }
 
-        let Some(missing) = on_cluster(connected, self.work).await? else {
-            return Ok(());
-        };
-        let found = format!(
-            "{} on the cluster is missing, so truemirror cannot {}",
-            missing.operations, self.change
-        );
-        Err(SurveyError::new(found, missing.grant))
+        may_alter(connected, self.work, self.change).await
     }
 }

@@ -3,7 +3,6 @@
 //! truemirror needs.
 
 use std::collections::BTreeMap;
-use std::mem::discriminant;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -31,13 +30,12 @@ use truemirror_wire::api::list_offsets::ListOffsetsRequest;
 use truemirror_wire::api::produce::ProduceRequest;
 use truemirror_wire::schema::Request;
 
-use super::cause::{RowCause, RowFinding};
+use super::report::CheckResult::Fail;
 use super::report::{CheckReport, some};
-use crate::survey::{self, Connected, Remedy};
+use crate::survey::{self, Connected};
 
 /// An API that truemirror uses.
 struct Need {
-    api_key: i16,
     version: fn(&Connection) -> Result<i16, UnsupportedVersion>,
     /// The effect if a broker lacks the API; `None` if truemirror cannot work without it.
     without: Option<&'static str>,
@@ -45,7 +43,6 @@ struct Need {
 
 const fn need<R: Request>() -> Need {
     Need {
-        api_key: R::API_KEY,
         version: Connection::version_of::<R>,
         without: None,
     }
@@ -96,22 +93,18 @@ const DESTINATION_NEEDS: &[Need] = &[
 ];
 
 /// Checks one cluster; `None` if no bootstrap server responds.
-pub(super) async fn connect(
-    endpoint: Endpoint<'_>,
-    label: &str,
-    report: &mut CheckReport,
-) -> Option<Connected> {
-    let mut rows = CheckReport::default();
-    let connected = check_connections(endpoint, label, &mut rows).await;
-    report.add_titled(rows, "connection", endpoint.name.unwrap_or(label));
+pub(super) async fn connect(endpoint: Endpoint<'_>, report: &mut CheckReport) -> Option<Connected> {
+    let connected = check_connections(endpoint, report).await;
+
+    // These are the first rows of their report.
+    for row in &mut report.rows {
+        row.brief.title = Some("connection");
+        row.brief.place = Some(endpoint.name.unwrap_or(&row.label).to_owned());
+    }
     connected
 }
 
-async fn check_connections(
-    endpoint: Endpoint<'_>,
-    label: &str,
-    report: &mut CheckReport,
-) -> Option<Connected> {
+async fn check_connections(endpoint: Endpoint<'_>, report: &mut CheckReport) -> Option<Connected> {
     let side = endpoint.side;
     let servers = endpoint.servers;
     let options = endpoint.options();
@@ -124,26 +117,18 @@ async fn check_connections(
     let check = format!("{side} bootstrap server");
     for (server, outcome) in servers.iter().zip(&outcomes) {
         let Err(error) = outcome else {
-            report.ok(&check, label, server.to_string());
+            report.ok(&check, server.to_string());
             continue;
         };
 
-        let found = |text| RowFinding {
-            text,
-            cause: Some(RowCause::Unreachable(discriminant(error))),
-            subject: Some(server.to_string().into()),
-        };
-        let remedy = Remedy {
-            is_in_finding: is_access_failure(error),
-            ..remedy(error).into()
-        };
         // One reachable bootstrap server is enough.
-        if is_any_reachable {
-            report.warn(&check, label, found(chain(error).to_string()), remedy);
+        let row = if is_any_reachable {
+            report.warn(&check, chain(error).to_string(), remedy(error))
         } else {
-            let error = options.connect_error(error.clone());
-            report.fail(&check, label, found(chain(&error).to_string()), remedy);
-        }
+            let failure = options.connect_error(error.clone());
+            report.fail(&check, chain(&failure).to_string(), remedy(error))
+        };
+        row.about(&server.to_string()).brief.omits_remedy = is_access_failure(error);
     }
     if !is_any_reachable {
         return None;
@@ -153,7 +138,7 @@ async fn check_connections(
     let connected = match survey::connect(endpoint).await {
         Ok(connected) => connected,
         Err(error) => {
-            report.fail(&check, label, error.found, error.remedy);
+            report.add(&check, Fail, error);
             return None;
         }
     };
@@ -171,16 +156,17 @@ async fn check_connections(
         let found = format!(
             "{server} belongs to cluster {cluster_id}, the other servers to cluster {usual_id}"
         );
-        report.fail(
-            &check,
-            label,
-            RowCause::OtherCluster.observed(found),
-            "list servers from only one cluster in bootstrap_servers",
-        );
+        report
+            .fail(
+                &check,
+                found,
+                "list servers from only one cluster in bootstrap_servers",
+            )
+            .about(&server.to_string());
     }
 
-    check_brokers(&connected, &check, label, report);
-    check_versions(&connected, label, report);
+    check_brokers(&connected, &check, report);
+    check_versions(&connected, report);
     Some(connected)
 }
 
@@ -246,7 +232,7 @@ fn remedy(error: &ConnectError) -> &'static str {
     }
 }
 
-fn check_brokers(connected: &Connected, check: &str, label: &str, report: &mut CheckReport) {
+fn check_brokers(connected: &Connected, check: &str, report: &mut CheckReport) {
     let brokers = connected.listing.brokers.iter();
     let brokers = brokers.map(|(id, node)| (id, format!("{id} at {}", node.address)));
     let names: BTreeMap<_, _> = brokers.collect();
@@ -254,26 +240,22 @@ fn check_brokers(connected: &Connected, check: &str, label: &str, report: &mut C
     for (id, error) in &connected.silent {
         let name = names.get(id).map_or("", |name| name);
         let found = format!("broker {name}: {}", chain(error));
-        report.fail(
-            check,
-            label,
-            RowCause::Unreachable(discriminant(error)).observed(found),
-            format!(
-                "this host must be able to reach the address in advertised.listeners of broker \
-                 {id}: {}",
-                remedy(error)
-            ),
+        let remedy = format!(
+            "this host must be able to reach the address in the broker's advertised.listeners: {}",
+            remedy(error)
         );
+        let node = connected.listing.brokers.get(id);
+        report.fail(check, found, remedy).brief.subject = node.map(|node| node.address.to_string());
     }
 
     if connected.silent.is_empty() && !names.is_empty() {
         let names: Vec<&String> = names.values().collect();
         let found = format!("{0} of {0} reachable: {1}", names.len(), some(&names));
-        report.ok(check, label, found);
+        report.ok(check, found);
     }
 }
 
-fn check_versions(connected: &Connected, label: &str, report: &mut CheckReport) {
+fn check_versions(connected: &Connected, report: &mut CheckReport) {
     let side = connected.cluster.side();
     let needs = match side {
         Side::Source => SOURCE_NEEDS,
@@ -288,29 +270,26 @@ fn check_versions(connected: &Connected, label: &str, report: &mut CheckReport) 
                 continue;
             };
             let found = format!("broker {id}: {error}");
-            let cause = RowCause::MissingApi(need.api_key);
             is_complete = false;
-
-            match need.without {
+            let row = match need.without {
                 None => report.fail(
                     &check,
-                    label,
-                    cause.observed(found),
+                    found,
                     "the broker's Kafka version is too old or too new for this truemirror",
                 ),
                 Some(without) => report.warn(
                     &check,
-                    label,
-                    cause.observed(format!("{found}: {without}")),
+                    format!("{found}: {without}"),
                     "upgrade the broker if you need this",
                 ),
-            }
+            };
+            row.about(&format!("broker {id}"));
         }
     }
 
     if is_complete && !connected.brokers.is_empty() {
         let found = format!("all {} APIs are supported", needs.len());
-        report.ok(&check, label, found);
+        report.ok(&check, found);
     }
 }
 

@@ -19,10 +19,9 @@ use truemirror_sync::configs::alter::alter;
 use truemirror_sync::configs::final_changes::{FinalChanges, Restorations, harmful_rejection};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::cause::RowCause;
 use super::report::{CheckReport, some};
+use crate::survey::MirrorClusters;
 use crate::survey::topics::{MirrorTopics, Topic, TopicPlan, VALIDATED_AT_ONCE};
-use crate::survey::{MirrorClusters, Remedy};
 
 const CHECK: &str = "topic configs";
 const FINAL: &str = "final configs";
@@ -69,7 +68,7 @@ pub(super) async fn check(
             "the configs of existing topics were not validated: {}",
             chain(&error)
         );
-        report.warn(CHECK, &clusters.mirror.name, found, "check again");
+        report.warn(CHECK, found, "check again");
     }
 
     report_concessions(clusters, &answers, report);
@@ -251,29 +250,21 @@ fn report_concessions(
 
     for (name, answers) in answers {
         for concession in &answers.concessions {
-            let (setting, remedy) = match concession {
-                Concession::FewerReplicas { .. } => (
-                    "replication factor".into(),
-                    format!("if the topic needs more replicas, {POLICY_ADVICE}"),
+            let remedy = match concession {
+                Concession::FewerReplicas { .. } => {
+                    format!("if the topic needs more replicas, {POLICY_ADVICE}")
+                }
+                Concession::LowerBatchLimit { .. } => format!(
+                    "a larger batch cannot be mirrored. To rule that out, lower \
+                     {MAX_MESSAGE_BYTES} on {source}"
                 ),
-                Concession::LowerBatchLimit { .. } => (
-                    MAX_MESSAGE_BYTES.into(),
-                    format!(
-                        "a larger batch cannot be mirrored. To rule that out, lower \
-                         {MAX_MESSAGE_BYTES} on {source}"
-                    ),
-                ),
-                Concession::LeftOut { key, .. } => (
-                    Arc::clone(key),
-                    format!(
-                        "the topic is mirrored without this config. If it is not needed on \
-                         {destination}, set mirror.topics.config_exclude = {excluded}"
-                    ),
+                Concession::LeftOut { .. } => format!(
+                    "the topic is mirrored without this config. If it is not needed on \
+                     {destination}, set mirror.topics.config_exclude = {excluded}"
                 ),
             };
             let found = format!("{destination} accepts {name} only with {concession}");
-            let found = RowCause::Lowered(setting).at_topic(name, found);
-            report.warn(CHECK, &clusters.mirror.name, found, remedy);
+            report.warn(CHECK, found, remedy).about(name);
         }
     }
 }
@@ -284,7 +275,6 @@ fn report_rejections(
     answers: &BTreeMap<Arc<str>, ValidationResults>,
     report: &mut CheckReport,
 ) {
-    let label = clusters.mirror.name.as_str();
     let mut unanswered: Vec<(&Arc<str>, &AdminError)> = Vec::new();
 
     for (name, answers) in answers {
@@ -294,7 +284,7 @@ fn report_rejections(
                 "{POLICY_ADVICE}, or {}",
                 clusters.mirror.topics.exclusion([name])
             );
-            report.fail(CHECK, label, found, remedy);
+            report.fail(CHECK, found, remedy);
         }
         if let Some(restoration) = planned
             .get(name)
@@ -332,7 +322,7 @@ fn report_rejections(
             some(&topics),
             chain(*error)
         );
-        report.warn(CHECK, label, found, "check again");
+        report.warn(CHECK, found, "check again");
     }
 }
 
@@ -343,14 +333,13 @@ fn report_final_configs(
     rejections: &Rejections,
     report: &mut CheckReport,
 ) {
-    let label = clusters.mirror.name.as_str();
     let destination = clusters.destination.name();
 
     if let Some(mismatch) = restoration.harmful_rejection(rejections) {
         let reason = harmful_rejection(&clusters.source.tools, destination, name, &mismatch);
         let found = format!("a switch would be aborted: {reason}");
-        let found = RowCause::NotRestored(mismatch.key).at_topic(name, found);
-        return report.fail(FINAL, label, found, Remedy::in_finding());
+        report.fail(FINAL, found, "").about(name);
+        return;
     }
 
     let mismatches = restoration.mismatches(&restoration.outcome(rejections), rejections);
@@ -358,9 +347,8 @@ fn report_final_configs(
         // A lower `max.message.bytes` is already reported by `report_concessions`.
         if rejections.contains_key(&mismatch.key) && &*mismatch.key != MAX_MESSAGE_BYTES {
             let found = format!("after a switch, {name} would have {mismatch}");
-            let found = RowCause::NotRestored(mismatch.key).at_topic(name, found);
             let remedy = format!("if the applications need that value, {POLICY_ADVICE}");
-            report.warn(FINAL, label, found, remedy);
+            report.warn(FINAL, found, remedy).about(name);
         }
     }
 }

@@ -12,9 +12,10 @@ use truemirror_kafka::network::connection::Connection;
 use truemirror_removal::may_create;
 
 use super::permissions::CREATE;
+use super::report::CheckResult::Fail;
 use super::report::{CheckReport, some};
+use crate::survey::MirrorClusters;
 use crate::survey::topics::MirrorTopics;
-use crate::survey::{MirrorClusters, Remedy};
 
 const WHAT: &str = "on_divergence";
 
@@ -33,12 +34,7 @@ pub(super) async fn check(
 
     check_deletion(clusters, report).await;
     if let Err(cause) = check_recreation(&connection, clusters, planned, report).await {
-        report.warn(
-            WHAT,
-            &clusters.mirror.name,
-            cause.to_string(),
-            "check again",
-        );
+        report.warn(WHAT, cause.to_string(), "check again");
     }
 }
 
@@ -55,7 +51,7 @@ async fn check_deletion(clusters: &MirrorClusters<'_>, report: &mut CheckReport)
         );
         let remedy =
             "set it to true, or set mirror.policy.on_divergence to \"truncate\" or \"fail\"";
-        report.fail(WHAT, &clusters.mirror.name, found, remedy);
+        report.fail(WHAT, found, remedy);
     }
 }
 
@@ -80,9 +76,8 @@ async fn check_recreation(
         "Create is missing for {}: truemirror could not recreate a diverged topic",
         some(&lacking)
     );
-    let tools = &destination.tools;
-    let remedy = Remedy::grant(tools, &[CREATE.name], &with_flag("--topic", &lacking));
-    report.fail(WHAT, &clusters.mirror.name, found, remedy);
+    let finding = destination.denied(found, &[CREATE.name], &with_flag("--topic", &lacking));
+    report.add(WHAT, Fail, finding);
     Ok(())
 }
 

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::cause::RowCause;
 use super::report::CheckReport;
+use super::report::CheckResult::Warn;
 use crate::survey::MirrorClusters;
 use crate::survey::cost::estimate;
 use crate::survey::topics::{MirrorTopics, to_be_copied};
@@ -19,10 +19,9 @@ pub(super) async fn check(
     deleted: &BTreeSet<Arc<str>>,
     report: &mut CheckReport,
 ) {
-    let label = clusters.mirror.name.as_str();
     let costs = estimate(clusters, &to_be_copied(planned), deleted).await;
     if let Some(error) = costs.unreadable {
-        report.warn("prefix", label, error.found, error.remedy);
+        report.add("prefix", Warn, error);
     }
 
     for cost in &costs.topics {
@@ -36,20 +35,18 @@ pub(super) async fn check(
         let found = format!("{}: {}", cost.topic, cost.found);
         match &cost.refusal {
             Some(remedy) => {
-                let cause = RowCause::PrefixLimit {
-                    remedy: remedy.clone(),
-                };
-                let found = cause.at_topic(&cost.topic, found);
-                report.fail(check, label, found, remedy);
+                report.fail(check, found, remedy).about(&cost.topic);
             }
-            None => report.ok(check, label, found),
+            None => report.ok(check, found),
         }
     }
 
     if let Some(total) = costs.total {
         match total.faster {
-            Some(advice) => report.warn("fill", label, total.found, advice),
-            None => report.ok("fill", label, total.found),
+            Some(advice) => {
+                report.warn("fill", total.found, advice);
+            }
+            None => report.ok("fill", total.found),
         }
     }
 }

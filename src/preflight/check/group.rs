@@ -21,10 +21,10 @@ use truemirror_wire::consumer_protocol::{
     ConsumerProtocolSubscription, MemberData, PROTOCOL, PROTOCOL_TYPE, decode,
 };
 
-use super::DESTINATION;
 use super::grants::{Resource, When, required};
+use super::report::CheckResult::Fail;
 use super::report::{CheckReport, some};
-use crate::survey::Connected;
+use crate::survey::{Connected, unread};
 
 const GROUP: &str = "group";
 const SESSION: &str = "group.session_timeout";
@@ -38,18 +38,11 @@ pub(super) async fn group(
     let id: Arc<str> = group.id.as_str().into();
     let needed = required(When::Always, Resource::OwnGroup, Side::Destination);
     let own_group = [Scope::Name(group.id.clone())];
-    match destination
-        .missing_grant(&needed, Kind::Group, &own_group)
-        .await
-    {
-        Ok(None) => {}
-        Ok(Some(grant)) => {
-            let found = format!("{id}: Read is missing, so no process can join the group");
-            return report.fail(GROUP, DESTINATION, found, grant);
-        }
-        Err(cause) => {
-            return report.fail(GROUP, DESTINATION, cause.to_string(), destination.see_log());
-        }
+    let text = format!("{id}: Read is missing, so no process can join the group");
+    let denied = destination.missing_grant(&text, &needed, Kind::Group, &own_group);
+    if let Some(finding) = denied.await.unwrap_or_else(|cause| Some(unread(&cause))) {
+        report.add(GROUP, Fail, finding);
+        return;
     }
 
     let describe = |connection| describe_group(connection, &id, destination.time_limit);
@@ -68,17 +61,14 @@ pub(super) async fn group(
     }
 
     match last_error {
-        Some((broker, error)) => report.fail(
-            GROUP,
-            DESTINATION,
-            format!("{id}: broker {broker}: {}", chain(&error)),
-            destination.see_log(),
-        ),
-        None => report.ok(
-            GROUP,
-            DESTINATION,
-            format!("{id}: the group has no coordinator yet"),
-        ),
+        Some((broker, error)) => {
+            report.fail(
+                GROUP,
+                format!("{id}: broker {broker}: {}", chain(&error)),
+                destination.see_log(),
+            );
+        }
+        None => report.ok(GROUP, format!("{id}: the group has no coordinator yet")),
     }
 }
 
@@ -94,12 +84,12 @@ fn check_described(id: &str, broker: BrokerId, group: &DescribedGroup, report: &
             group.protocol_type, group.protocol_data
         );
         let remedy = "set group.id to a group that only truemirror uses";
-        return report.fail(GROUP, DESTINATION, found, remedy);
+        report.fail(GROUP, found, remedy);
+        return;
     }
 
     report.ok(
         GROUP,
-        DESTINATION,
         format!("{id}, coordinated by broker {broker}, current members: {members}"),
     );
     loopback(group, report);
@@ -128,7 +118,7 @@ fn loopback(group: &DescribedGroup, report: &mut CheckReport) {
     );
     let remedy = "set listener.bind and listener.advertised of each process to an address that the \
                   other hosts can reach, then restart it";
-    report.warn(CHECK, DESTINATION, found, remedy);
+    report.warn(CHECK, found, remedy);
 }
 
 /// Name and address of a member that advertises a loopback address.
@@ -177,12 +167,11 @@ pub(super) fn session(
         let key = if is_too_short { MIN } else { MAX };
         report.fail(
             SESSION,
-            DESTINATION,
             range,
             format!("change group.session_timeout, or {key} on all brokers"),
         );
     } else {
-        report.ok(SESSION, DESTINATION, range);
+        report.ok(SESSION, range);
     }
 }
 
@@ -213,15 +202,15 @@ mod tests {
             (configs("6000", "1800000"), CheckResult::Ok, "6s to 30m"),
             (configs("10000", "10000"), CheckResult::Ok, "10s to 10s"),
             (Configs::new(), CheckResult::Ok, "unknown to unknown"),
-            (configs("10001", "1800000"), CheckResult::Fail, "10s 1ms"),
-            (configs("6000", "9999"), CheckResult::Fail, "9s 999ms"),
+            (configs("10001", "1800000"), Fail, "10s 1ms"),
+            (configs("6000", "9999"), Fail, "9s 999ms"),
         ] {
             let group = config::Group {
                 id: "g".to_owned(),
                 member_id: None,
                 session_timeout: Duration::from_secs(10),
             };
-            let mut report = CheckReport::default();
+            let mut report = CheckReport::new("m");
             session(&group, BrokerId(1), &configs, &mut report);
             let row = &report.rows[0];
             assert_eq!(row.result, wanted, "{row:?}");
@@ -241,9 +230,9 @@ mod tests {
             (group("truemirror", 2), CheckResult::Ok),
             (group("", 0), CheckResult::Ok),
             (group("range", 0), CheckResult::Ok),
-            (group("range", 1), CheckResult::Fail),
+            (group("range", 1), Fail),
         ] {
-            let mut report = CheckReport::default();
+            let mut report = CheckReport::new("m");
             check_described("g", BrokerId(1), &group, &mut report);
             assert_eq!(report.rows[0].result, wanted, "{group:?}");
         }
@@ -277,7 +266,7 @@ mod tests {
         ] {
             let members_there = members.map(|(from, host)| member(from, host));
             let group = DescribedGroup::default().with_members(members_there.into());
-            let mut report = CheckReport::default();
+            let mut report = CheckReport::new("m");
             loopback(&group, &mut report);
             let found: Vec<CheckResult> = report.rows.iter().map(|row| row.result).collect();
             let wanted = if warns {

@@ -8,13 +8,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use truemirror_config::Scope;
-use truemirror_domain::access::authorizer::Decision;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::groups::{GroupKind, group_kind};
 use truemirror_domain::topics::desired::Values;
 use truemirror_kafka::admin::Refusal;
-use truemirror_kafka::cluster::grants::{Kind, with_flag};
+use truemirror_kafka::cluster::grants::with_flag;
 use truemirror_kafka::consumer_groups::configs::{
     GroupConfigs, denied_to_alter, find_group_configs, read_group_configs,
 };
@@ -22,11 +20,10 @@ use truemirror_kafka::consumer_groups::offsets::{GroupCallError, list_groups};
 use truemirror_terminal::output::counted;
 use truemirror_wire::error_code::ErrorCode;
 
-use super::cause::RowCause;
 use super::missing_permissions;
-use super::permissions::DESCRIBE;
-use super::report::{CheckReport, some};
-use crate::survey::{Connected, MirrorClusters, Remedy};
+use super::report::CheckResult::Warn;
+use super::report::{CheckReport, matches, some};
+use crate::survey::{Connected, MirrorClusters, unread};
 
 const CHECK: &str = "groups";
 const CONFIGS: &str = "group configs";
@@ -36,19 +33,17 @@ const CHECKED_GROUPS: usize = 50;
 
 /// Checks the groups of the source that the mirror's filter matches.
 pub(super) async fn check(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
-    let label = clusters.mirror.name.as_str();
     if !clusters.mirror.groups.sync {
-        return report.ok(CHECK, label, "not synced: mirror.groups.sync = false");
+        return report.ok(CHECK, "not synced: mirror.groups.sync = false");
     }
 
     let groups = matching_groups(clusters, report).await;
-    check_visible(clusters, &groups, report).await;
+    report.ok(CHECK, matches("group", &groups));
     let some_groups = groups.get(..CHECKED_GROUPS).unwrap_or(&groups);
     missing_permissions::groups(clusters, some_groups, report).await;
 
     if let Err(error) = configs(clusters, report).await {
-        let remedy = "check again; if the error persists, see the broker's log";
-        report.warn(CONFIGS, label, chain(&error).to_string(), remedy);
+        report.add(CONFIGS, Warn, unread(&error));
     }
 }
 
@@ -73,12 +68,13 @@ async fn matching_groups(clusters: &MirrorClusters<'_>, report: &mut CheckReport
             // Usually temporary, while a coordinator is moving or loading.
             Err(error) => {
                 let found = format!("broker {broker} of {}: {}", source.name(), chain(&error));
-                report.warn(
-                    CHECK,
-                    &clusters.mirror.name,
-                    RowCause::GroupRequestFailed.observed(found),
-                    "check again; if the error persists, see the broker's log",
-                );
+                report
+                    .warn(
+                        CHECK,
+                        found,
+                        "check again; if the error persists, see the broker's log",
+                    )
+                    .about(&format!("broker {broker}"));
             }
         }
     }
@@ -94,7 +90,6 @@ async fn configs(
     let mirror = clusters.mirror;
     let source = clusters.source;
     let destination = clusters.destination;
-    let label = mirror.name.as_str();
     let is_selected = |group: &str| mirror.groups.filter.matches(group);
     let at_source = find_group_configs(
         &source.cluster,
@@ -111,8 +106,8 @@ async fn configs(
             connected.name(),
             some(groups)
         );
-        let remedy = Remedy::grant(&connected.tools, operations, &with_flag("--group", groups));
-        report.warn(CONFIGS, label, found, remedy);
+        let finding = connected.denied(found, operations, &with_flag("--group", groups));
+        report.add(CONFIGS, Warn, finding);
     };
 
     let hidden = groups_with(&at_source, is_denied);
@@ -135,7 +130,7 @@ async fn configs(
             destination.name(),
             some(&groups)
         );
-        report.warn(CONFIGS, label, found, "upgrade its brokers");
+        report.warn(CONFIGS, found, "upgrade its brokers");
         return Ok(());
     };
 
@@ -147,7 +142,6 @@ async fn configs(
     if lacking.is_empty() {
         report.ok(
             CONFIGS,
-            label,
             format!("AlterConfigs for {}", counted(groups.len(), "group")),
         );
     } else {
@@ -173,41 +167,4 @@ fn is_denied(values: &Result<Values, Refusal>) -> bool {
     values
         .as_ref()
         .is_err_and(|refusal| refusal.code == ErrorCode::GROUP_AUTHORIZATION_FAILED)
-}
-
-/// Checks that truemirror can see all groups that the patterns select. Brokers silently leave out
-/// of their list the groups on which it lacks Describe.
-async fn check_visible(
-    clusters: &MirrorClusters<'_>,
-    groups: &[Arc<str>],
-    report: &mut CheckReport,
-) {
-    let label = clusters.mirror.name.as_str();
-    let source = clusters.source;
-    let found = match groups.len() {
-        0 => "no group matches".to_owned(),
-        1 => format!("1 group matches: {}", some(groups)),
-        count => format!("{count} groups match: {}", some(groups)),
-    };
-
-    let on_cluster = source.permissions.on_cluster().await;
-    if on_cluster.is_ok_and(|authorized| authorized.decision(DESCRIBE) == Decision::Allowed) {
-        return report.ok(CHECK, label, found);
-    }
-
-    let scopes = Scope::of_all(&clusters.mirror.groups.filter.include);
-    match source
-        .missing_grant(&[DESCRIBE], Kind::Group, &scopes)
-        .await
-    {
-        Ok(None) => report.ok(CHECK, label, found),
-        Ok(Some(grant)) => {
-            let found = format!(
-                "{found}; truemirror sees only groups for which it has Describe, so a switch is \
-                 blocked until you grant it or narrow mirror.groups.include"
-            );
-            report.fail(CHECK, label, found, grant);
-        }
-        Err(cause) => report.fail(CHECK, label, format!("{found}; {cause}"), "check again"),
-    }
 }

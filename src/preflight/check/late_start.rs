@@ -22,7 +22,6 @@ use crate::survey::topics::configs;
 /// the start offsets.
 pub(super) async fn check(clusters: &MirrorClusters<'_>, start: Start, report: &mut CheckReport) {
     let source = clusters.source;
-    let label = clusters.mirror.name.as_str();
     let source_metadata = Arc::clone(&source.listing);
     let destination_metadata = Arc::clone(&clusters.destination.listing);
     let selected = clusters
@@ -36,7 +35,9 @@ pub(super) async fn check(clusters: &MirrorClusters<'_>, start: Start, report: &
         return;
     }
 
-    let beginning = clusters.states.beginning(&label.into(), start);
+    let beginning = clusters
+        .states
+        .beginning(&clusters.mirror.name.as_str().into(), start);
     let planned = first_offsets(
         &source.cluster,
         &source_metadata,
@@ -61,7 +62,6 @@ pub(super) async fn check(clusters: &MirrorClusters<'_>, start: Start, report: &
         .fold(0, i64::saturating_add);
     report.ok(
         "start",
-        label,
         format!(
             "mirroring of {} would skip the oldest {left_out} offsets",
             some(&names)
@@ -88,7 +88,6 @@ pub(super) async fn check(clusters: &MirrorClusters<'_>, start: Start, report: &
         );
         report.warn(
             "start",
-            label,
             found,
             "use a separate mirror without mirror.topics.start for these topics",
         );

@@ -29,5 +29,5 @@ pub(super) fn check(config: &Config, partition_counts: &[usize], report: &mut Ch
         "give each process {mebibytes} MiB for {}",
         counted(partitions, "partition")
     );
-    report.ok("memory", "all", found);
+    report.ok("memory", found);
 }

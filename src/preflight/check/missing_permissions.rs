@@ -7,22 +7,24 @@ use std::slice::from_ref;
 use std::sync::Arc;
 
 use truemirror_domain::access::authorizer::Decision;
+use truemirror_domain::reasons::Code;
 use truemirror_kafka::admin::permissions::{
     ALTER, CREATE, DESCRIBE_CONFIGS, Operation, WRITE, operation_names,
 };
 use truemirror_kafka::cluster::grants::{Kind, with_flag};
+use truemirror_readiness::Finding;
 
-use super::DESTINATION;
-use super::cause::{RowCause, RowFinding};
 use super::grants::{Resource, When, required};
+use super::report::CheckResult::{Fail, Warn};
 use super::report::{CheckReport, some};
 use crate::survey::topics::{MirrorTopics, TopicPlan};
-use crate::survey::{Connected, MirrorClusters, Remedy, SurveyError};
+use crate::survey::{Connected, MirrorClusters, blocker, unread};
 
 /// The operations that truemirror needs on some resources of a cluster.
 struct Requirement<'r> {
     check: &'static str,
     cluster: &'r Connected,
+    on: Resource,
     kind: Kind,
     names: &'r [Arc<str>],
     operations: Vec<Operation>,
@@ -45,6 +47,7 @@ impl<'r> Requirement<'r> {
         Self {
             check,
             cluster,
+            on,
             kind: if on == Resource::Groups {
                 Kind::Group
             } else {
@@ -58,7 +61,7 @@ impl<'r> Requirement<'r> {
 
     /// Checks the requirement and reports the result. Resources with the same missing operations
     /// share a row.
-    async fn add_rows(&self, label: &str, report: &mut CheckReport) {
+    async fn add_rows(&self, report: &mut CheckReport) {
         let Self { check, cluster, .. } = *self;
         if self.names.is_empty() {
             return;
@@ -66,8 +69,8 @@ impl<'r> Requirement<'r> {
         let answers = match cluster.permissions.on(self.kind, self.names).await {
             Ok(answers) => answers,
             Err(cause) => {
-                let found = RowCause::PermissionsUnknown.observed(cause.to_string());
-                return report.fail(check, label, found, cluster.see_log());
+                report.add(check, Fail, unread(&cause));
+                return;
             }
         };
 
@@ -93,7 +96,7 @@ impl<'r> Requirement<'r> {
         // A cluster has no group coordinators until its first group is used, so this is no fault.
         if !unshown.is_empty() && self.kind == Kind::Group {
             let found = format!("{operations} is not reported yet for {}", some(&unshown));
-            report.ok(check, label, found);
+            report.ok(check, found);
         } else if !unshown.is_empty() {
             let found = format!(
                 "{} does not report the permissions on {}",
@@ -101,18 +104,14 @@ impl<'r> Requirement<'r> {
                 some(&unshown)
             );
             let remedy = format!("make sure that truemirror has {operations}");
-            report.warn(check, label, found, remedy);
+            report.warn(check, found, remedy);
         } else if by_missing.is_empty() {
             let noun = if self.kind == Kind::Group {
                 "groups"
             } else {
                 "topics"
             };
-            report.ok(
-                check,
-                label,
-                format!("{operations}; {noun}: {}", self.names.len()),
-            );
+            report.ok(check, format!("{operations}; {noun}: {}", self.names.len()));
         }
 
         let optional = operation_names(self.optional);
@@ -123,21 +122,11 @@ impl<'r> Requirement<'r> {
                 some(&names),
                 cluster.name()
             );
-            let is_mirrored_topic = self.kind == Kind::Topic && label != DESTINATION;
-            let found = RowFinding {
-                subject: names
-                    .first()
-                    .filter(|_| is_mirrored_topic)
-                    .map(|name| Arc::clone(name)),
-                ..text.into()
-            };
-            let resources = with_flag(self.kind.flag(), &names);
-            let remedy = Remedy::grant(&cluster.tools, &missing, &resources);
-
-            if missing.iter().all(|operation| optional.contains(operation)) {
-                report.warn(check, label, found, remedy);
-            } else {
-                report.fail(check, label, found, remedy);
+            let is_optional = missing.iter().all(|operation| optional.contains(operation));
+            let finding = cluster.denied(text, &missing, &with_flag(self.kind.flag(), &names));
+            let row = report.add(check, if is_optional { Warn } else { Fail }, finding);
+            if self.on == Resource::Topics {
+                row.brief.subject = names.first().map(ToString::to_string);
             }
         }
     }
@@ -154,7 +143,7 @@ pub(super) async fn state_topic(
         optional: &[DESCRIBE_CONFIGS],
         ..Requirement::new(CHECK, destination, Resource::StateTopic, from_ref(name))
     };
-    requirement.add_rows(DESTINATION, report).await;
+    requirement.add_rows(report).await;
 }
 
 pub(super) async fn groups(
@@ -168,7 +157,7 @@ pub(super) async fn groups(
         Resource::Groups,
         names,
     )
-    .add_rows(&clusters.mirror.name, report)
+    .add_rows(report)
     .await;
 }
 
@@ -180,7 +169,6 @@ pub(super) async fn topics(
     report: &mut CheckReport,
 ) {
     const ON_DESTINATION: &str = "destination permissions";
-    let label = clusters.mirror.name.as_str();
 
     Requirement::new(
         "source permissions",
@@ -188,7 +176,7 @@ pub(super) async fn topics(
         Resource::Topics,
         names,
     )
-    .add_rows(label, report)
+    .add_rows(report)
     .await;
 
     let mut by_use: BTreeMap<CopyUse, Vec<Arc<str>>> = BTreeMap::new();
@@ -200,6 +188,13 @@ pub(super) async fn topics(
             grows: matches!(topic.plan, TopicPlan::Keep { partitions, .. } if partitions < topic.partitions),
             is_fenced: topic.has_write_fence,
         };
+        if topic.has_write_fence {
+            let found = format!(
+                "{name} has the write fence of a switch, which hides whether truemirror has Write; \
+                 truemirror run takes over the fence"
+            );
+            report.ok(ON_DESTINATION, found);
+        }
 
         // Skip topics that the destination refuses to create. They have their own row, whose remedy
         // already grants all operations.
@@ -217,7 +212,7 @@ pub(super) async fn topics(
         requirement
             .operations
             .retain(|operation| copy_use.shows_need_for(*operation));
-        requirement.add_rows(label, report).await;
+        requirement.add_rows(report).await;
     }
 }
 
@@ -241,38 +236,33 @@ impl CopyUse {
     }
 }
 
-/// The cluster operations that a feature needs and truemirror lacks.
-pub(super) struct MissingOnCluster {
-    /// Their names, for a sentence.
-    pub(super) operations: String,
-    pub(super) grant: Remedy,
-}
-
-pub(super) async fn on_cluster(
-    connected: &Connected,
+/// Fails if truemirror lacks an operation on the cluster that `work` needs for this `change`.
+pub(super) async fn may_alter(
+    cluster: &Connected,
     work: When,
-) -> Result<Option<MissingOnCluster>, SurveyError> {
-    let authorized = connected.permissions.on_cluster().await;
-    let authorized =
-        authorized.map_err(|cause| SurveyError::new(cause.to_string(), "check again"))?;
+    change: &str,
+) -> Result<(), Finding> {
+    let name = cluster.name();
+    let needed = required(work, Resource::Cluster, cluster.cluster.side());
+    let authorized = cluster.permissions.on_cluster().await;
+    let authorized = authorized.map_err(|cause| unread(&cause))?;
 
-    let needed = required(work, Resource::Cluster, connected.cluster.side());
     if !authorized.with(Decision::Unknown, &needed).is_empty() {
-        let found = format!(
-            "{} does not report the permissions on the cluster",
-            connected.name()
-        );
+        let text = format!("{name} does not report the permissions on the cluster");
         let remedy = format!(
             "make sure that truemirror has {}",
             operation_names(&needed).join(", ")
         );
-        return Err(SurveyError::new(found, remedy));
+        return Err(blocker(Code::NotChecked, text, remedy));
     }
 
-    let missing = authorized.with(Decision::Denied, &needed);
-    let names = operation_names(&missing);
-    Ok((!missing.is_empty()).then(|| MissingOnCluster {
-        operations: names.join(", "),
-        grant: Remedy::grant(&connected.tools, &names, &["--cluster"]),
-    }))
+    let missing = operation_names(&authorized.with(Decision::Denied, &needed));
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "{} on the cluster is missing on {name}, so truemirror cannot {change}",
+        missing.join(", ")
+    );
+    Err(cluster.denied(text, &missing, &["--cluster"]))
 }

@@ -5,8 +5,6 @@
 
 mod account;
 mod acls_and_quotas;
-mod broker_limits;
-mod cause;
 mod clusters;
 mod configs;
 mod divergence;
@@ -29,7 +27,6 @@ mod readiness;
 mod records;
 mod report;
 mod service_access;
-mod shared_address;
 mod short;
 mod state;
 mod table;
@@ -37,7 +34,6 @@ mod takeover;
 mod tiering;
 mod topics;
 mod transactions;
-mod write_fence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -51,7 +47,6 @@ use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
 use truemirror_readiness::Measured;
 
-use self::cause::{RowCause, RowFinding};
 use self::clusters::connect;
 pub use self::grants::{
     GrantFlags, GrantOptions, Grants, PERMISSIONS, Permission, Resource, UnknownSide, When, grants,
@@ -60,15 +55,19 @@ use self::next_step::command_with_file;
 pub use self::offline::check_offline;
 use self::report::CheckReport;
 pub use self::report::CheckResult;
+use self::report::CheckResult::{Fail, Warn};
 pub use self::service_access::unreadable_for_service;
 pub use self::table::Findings;
 use super::plan::existing::Existing;
 use super::plan::{self, Action};
 use super::survey::topics::plan_topics;
-use super::survey::{self, Connected, MirrorClusters, Remedy, SurveyError};
+use super::survey::{self, Connected, MirrorClusters};
 
+/// The label of the rows about the whole configuration.
+const ALL: &str = "all";
 /// The label of the rows about a destination without a name.
 const DESTINATION: &str = "destination";
+const CLUSTER_ID: &str = "cluster id";
 
 /// The configuration of this site and, in a pair, that of the other site.
 pub struct Sites {
@@ -100,7 +99,7 @@ impl Sites {
 #[boxed]
 pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     let config = &sites.own;
-    let mut report = CheckReport::default();
+    let mut report = CheckReport::new(ALL);
     offline::check_process(config, sites.file.as_deref(), &mut report);
 
     let CheckedSite {
@@ -150,8 +149,9 @@ async fn check_clusters<'c>(
     site: WhichSite,
     whole_report: &mut CheckReport,
 ) -> CheckedSite<'c> {
-    let mut report = CheckReport::default();
-    let destination = connect(Endpoint::destination(config), DESTINATION, &mut report).await;
+    let label = config.destination.name.as_deref().unwrap_or(DESTINATION);
+    let mut report = CheckReport::new(label);
+    let destination = connect(Endpoint::destination(config), &mut report).await;
     let states = match &destination {
         Some(destination) => check_destination(config, site, destination, &mut report).await,
         None => None,
@@ -160,13 +160,6 @@ async fn check_clusters<'c>(
         .as_ref()
         .is_some_and(|states| states.mirrors().is_empty());
     let states = states.unwrap_or_default();
-
-    // Up to here, all rows are about the destination.
-    if let Some(name) = &config.destination.name {
-        for row in &mut report.rows {
-            row.label.clone_from(name);
-        }
-    }
 
     // If two mirrors select the same new topic, the one whose name sorts first gets it. So mirrors
     // are checked in name order, while their rows keep the order of the configuration file.
@@ -177,7 +170,7 @@ async fn check_clusters<'c>(
     let mut reached = Vec::new();
     let mut partitions = Vec::new();
     for (place, mirror) in mirrors {
-        let mut report = CheckReport::default();
+        let mut report = CheckReport::new(&mirror.name);
         let destination = destination
             .as_ref()
             .map(|destination| (destination, &states));
@@ -191,16 +184,16 @@ async fn check_clusters<'c>(
             let names = config.cluster_names(mirror);
             for row in &mut report.rows {
                 let direction = || format!("{} to {}", names.source, names.destination);
-                row.folding.place.get_or_insert_with(direction);
+                row.brief.place.get_or_insert_with(direction);
             }
         }
         rows.insert(place, report.rows);
     }
     report.rows.extend(rows.into_values().flatten());
-    memory::check(config, &partitions, &mut report);
 
     reached.extend(destination.map(|connected| (Endpoint::destination(config), connected)));
     whole_report.rows.append(&mut report.rows);
+    memory::check(config, &partitions, whole_report);
     CheckedSite { reached, is_new }
 }
 
@@ -243,11 +236,9 @@ async fn check_mirror(
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
     report: &mut CheckReport,
 ) -> Option<CheckedMirror> {
-    let source = connect(Endpoint::source(config, mirror), &mirror.name, report).await?;
-    let destination = destination_with_states.map(|(destination, _)| destination);
-    check_cluster_id(mirror, &source, destination, report);
+    let source = connect(Endpoint::source(config, mirror), report).await?;
     if let Some(need) = survey::distance::measure(config, mirror, &source).await {
-        report.warn("distance", &mirror.name, need.found, need.remedy);
+        report.warn("distance", need.found, need.remedy);
     }
 
     let mut selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
@@ -277,6 +268,13 @@ async fn check_copy(
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
     report: &mut CheckReport,
 ) {
+    // With the wrong source cluster, nothing is mirrored, so there is nothing else to check.
+    if let Some(blocker) = clusters.wrong_source() {
+        report.add(CLUSTER_ID, Fail, blocker);
+        return;
+    }
+    check_cluster_id(clusters.source, report);
+
     Box::pin(late_start::check(
         clusters,
         clusters.mirror.topics.start,
@@ -290,152 +288,100 @@ async fn check_copy(
 
     topics::check(clusters, &planned, report).await;
     let batch_limits = Box::pin(configs::check(clusters, &planned, report)).await;
-    broker_limits::check(clusters, &planned, report).await;
     old_copies::check(clusters, report);
     for row in plan::unselected::rows(clusters) {
         let found = format!("{}: {}", row.name, row.remark);
-        let found = RowCause::Unselected.at_topic(&row.name, found);
-        report.warn("unselected topic", &row.mirror, found, Remedy::in_finding());
+        report.warn("unselected topic", found, "").about(&row.name);
     }
 
     groups::check(clusters, report).await;
     let has_failed_acl_sync = acls_and_quotas::acls(clusters, pairing.as_deref(), report).await;
     acls_and_quotas::quotas(clusters, report).await;
     read_only::check(clusters, report).await;
-    write_fence::check(clusters, &planned, report).await;
-    Box::pin(shared_address::check(clusters, &planned, report)).await;
     divergence::check(clusters, &planned, report).await;
     let measured = Measured {
         has_failed_acl_sync,
+        is_for_check: true,
         ..Measured::default()
     };
     Box::pin(readiness::check(clusters, pairing, &measured, report)).await;
 
-    // With the wrong source cluster, nothing is mirrored, so the logs need not be examined.
-    if plan::wrong_source_row(clusters).is_none() {
-        let existing = plan::existing::plan(clusters, &planned).await;
-        existing_topics(clusters, &existing, report);
-        moved_groups::check(clusters, &existing.restarts.moved_groups, report);
-        transactions::check(clusters, &survey::topics::to_be_copied(&planned), report).await;
-        let deleted = &existing.restarts.deleted;
-        fill::check(clusters, &planned, deleted, report).await;
-        Box::pin(records::check(
-            clusters,
-            &planned,
-            &batch_limits,
-            deleted,
-            report,
-        ))
-        .await;
-    }
+    let existing = plan::existing::plan(clusters, &planned).await;
+    let deleted = &existing.restarts.deleted;
+    existing_topics(clusters, &existing, report);
+    moved_groups::check(clusters, &existing.restarts.moved_groups, report);
+    transactions::check(clusters, &survey::topics::to_be_copied(&planned), report).await;
+    fill::check(clusters, &planned, deleted, report).await;
+    Box::pin(records::check(
+        clusters,
+        &planned,
+        &batch_limits,
+        deleted,
+        report,
+    ))
+    .await;
 }
 
 /// Reports topics that already exist on the destination, which `run` may reject or delete.
 fn existing_topics(clusters: &MirrorClusters<'_>, existing: &Existing, report: &mut CheckReport) {
-    let was_never_mirrored = |topic: &&Arc<str>| {
+    let was_never_mirrored = |topic: &Arc<str>| {
+        let id_on = |cluster: &Connected| cluster.listing.id_of(topic).unwrap_or_default();
         let ids = BySide {
-            source: clusters.source.listing.id_of(topic).unwrap_or_default(),
-            destination: clusters
-                .destination
-                .listing
-                .id_of(topic)
-                .unwrap_or_default(),
+            source: id_on(clusters.source),
+            destination: id_on(clusters.destination),
         };
         clusters
             .upstream
             .was_never_mirrored(clusters.states, topic, ids)
     };
-    let foreign = BTreeSet::from_iter(existing.outcomes.keys().filter(was_never_mirrored));
+
+    let mut rows = existing.rows.iter().collect::<Vec<_>>();
+    for row in rows.extract_if(.., |row| row.action == Action::Continue) {
+        report.ok(row.what, format!("{}: {}", row.name, row.remark));
+    }
+
+    let topics = rows.iter().map(|row| Arc::from(row.name.as_str()));
+    let foreign = BTreeSet::from_iter(topics.filter(was_never_mirrored));
     let exclusion = format!(
         "truemirror has never mirrored the topic on {}. If it belongs to another application, {}",
         clusters.destination.name(),
-        clusters.mirror.topics.exclusion(foreign.iter().copied())
+        clusters.mirror.topics.exclusion(&foreign)
     );
 
-    for row in &existing.rows {
-        let what = row.what;
-        let mirror = &row.mirror;
-        let text = format!("{}: {}", row.name, row.remark);
-        let outcome = existing.outcomes.get(&*row.name);
-        let found = |text| RowFinding {
-            text,
-            cause: outcome.cloned().map(RowCause::Existing),
-            subject: Some(row.name.as_str().into()),
-        };
-
-        let is_foreign = foreign.contains(&Arc::from(row.name.as_str()));
-        match row.action {
-            Action::Refused if is_foreign => report.fail(what, mirror, found(text), &*exclusion),
-            Action::Recreate | Action::Truncate if is_foreign => {
-                report.warn(what, mirror, found(text), &*exclusion)
-            }
-            Action::Recreate => report.warn(
-                what,
-                mirror,
-                found(text),
-                "to keep its records, set mirror.policy.on_divergence = \"fail\" or exclude the \
-                 topic",
-            ),
-            Action::Truncate => report.warn(
-                what,
-                mirror,
-                found(text),
+    for row in rows {
+        let remedy = match row.action {
+            Action::Unknown => "check again",
+            _ if foreign.contains(row.name.as_str()) => &exclusion,
+            Action::Refused => "",
+            _ => {
                 "to keep these records, set mirror.policy.on_divergence = \"fail\" or exclude the \
-                 topic",
-            ),
-            Action::Refused => report.fail(what, mirror, found(text), Remedy::in_finding()),
-            Action::Unknown => report.warn(what, mirror, found(text), "check again"),
-            _ => report.ok(what, mirror, text),
-        }
+                 topic"
+            }
+        };
+        let result = if row.action == Action::Refused {
+            Fail
+        } else {
+            Warn
+        };
+        let found = format!("{}: {}", row.name, row.remark);
+        report
+            .push(row.what, result, found, remedy.to_owned())
+            .about(&row.name);
     }
 }
 
-/// Checks that the source is the configured cluster, and not the destination.
-fn check_cluster_id(
-    mirror: &Mirror,
-    source: &Connected,
-    destination: Option<&Connected>,
-    report: &mut CheckReport,
-) {
-    const CHECK: &str = "cluster id";
-    let id_of = |connected: &Connected| connected.listing.cluster_id.clone();
-    let Some(source_id) = id_of(source) else {
-        return report.warn(
-            CHECK,
-            &mirror.name,
-            format!("{} has no cluster id", source.name()),
-            "make sure that the address is correct; truemirror cannot detect that it leads to a \
-             different cluster",
-        );
-    };
-
-    if let Some(destination) = destination
-        && id_of(destination).is_some_and(|id| id == source_id)
-    {
-        return report.fail(
-            CHECK,
-            &mirror.name,
-            format!(
-                "{} and {} are the same cluster, {source_id}",
-                source.name(),
-                destination.name()
-            ),
-            "correct bootstrap_servers of one of them",
-        );
+fn check_cluster_id(source: &Connected, report: &mut CheckReport) {
+    if let Some(id) = &source.listing.cluster_id {
+        return report.ok(CLUSTER_ID, &**id);
     }
 
-    match &mirror.source.cluster_id {
-        Some(configured) if **configured != *source_id => report.fail(
-            CHECK,
-            &mirror.name,
-            format!(
-                "{} is {source_id}, mirror.source.cluster_id is {configured}",
-                source.name()
-            ),
-            "correct mirror.source.bootstrap_servers or mirror.source.cluster_id",
-        ),
-        _ => report.ok(CHECK, &mirror.name, &*source_id),
-    }
+    let remedy = "make sure that the address is correct; truemirror cannot detect that it leads to \
+                  a different cluster";
+    report.warn(
+        CLUSTER_ID,
+        format!("{} has no cluster id", source.name()),
+        remedy,
+    );
 }
 
 /// Checks configs of the destination's brokers: how long they remember producers, and the limits of
@@ -453,21 +399,16 @@ async fn broker_configs(config: &Config, destination: &Connected, report: &mut C
                 .get(CHECK)
                 .and_then(|entry| entry.value.clone())
                 .unwrap_or_else(|| "86400000".into());
-            report.ok(CHECK, DESTINATION, value.to_string());
+            report.ok(CHECK, value.to_string());
             group::session(&config.group, *broker, &configs, report);
         }
         Err(error) => {
-            let SurveyError { found, remedy, .. } = destination.refused(&error, "DescribeConfigs");
-            let found = format!(
-                "{found}; truemirror assumes Kafka's default of one day, and check cannot test \
-                 group.session_timeout"
-            );
-            report.warn(
-                CHECK,
-                DESTINATION,
-                found,
-                remedy.or("check the setting manually"),
-            );
+            let mut finding = destination.refused(&error, "DescribeConfigs");
+            finding.text += "; truemirror assumes Kafka's default of one day, and check cannot \
+                             test group.session_timeout";
+            report
+                .add(CHECK, Warn, finding)
+                .or("check the setting manually");
         }
     }
 }

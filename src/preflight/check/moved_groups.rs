@@ -5,9 +5,10 @@ use truemirror_domain::names::abridged;
 use truemirror_kafka::cluster::grants::with_flag;
 use truemirror_kafka::cluster::tools::in_prose;
 
+use super::report::CheckResult::Warn;
 use super::report::{CheckReport, some};
 use crate::plan::moved_groups::MovedGroups;
-use crate::survey::{MirrorClusters, Remedy};
+use crate::survey::MirrorClusters;
 
 const CHECK: &str = "groups of a repair";
 
@@ -15,8 +16,6 @@ const CHECK: &str = "groups of a repair";
 const SHOWN_GROUPS: usize = 20;
 
 pub(super) fn check(clusters: &MirrorClusters<'_>, moved: &MovedGroups, report: &mut CheckReport) {
-    let mirror = &clusters.mirror.name;
-
     let sentences: Vec<String> = moved
         .places
         .iter()
@@ -32,7 +31,7 @@ pub(super) fn check(clusters: &MirrorClusters<'_>, moved: &MovedGroups, report: 
              groups",
             clusters.destination.name()
         );
-        report.warn(CHECK, mirror, found, remedy);
+        report.warn(CHECK, found, remedy);
     }
 
     let hidden = moved.hidden();
@@ -43,13 +42,14 @@ pub(super) fn check(clusters: &MirrorClusters<'_>, moved: &MovedGroups, report: 
             clusters.destination.name(),
             some(hidden)
         );
-        let tools = &clusters.destination.tools;
-        let remedy = Remedy::grant(tools, &["Read"], &with_flag("--group", hidden));
-        report.warn(CHECK, mirror, found, remedy);
+        let finding = clusters
+            .destination
+            .denied(found, &["Read"], &with_flag("--group", hidden));
+        report.add(CHECK, Warn, finding);
     }
 
     if let Some(unknown) = &moved.unknown {
         let found = format!("cannot tell which groups would have their offsets reset: {unknown}");
-        report.warn(CHECK, mirror, found, "check again");
+        report.warn(CHECK, found, "check again");
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::slice::from_ref;
 
 use truemirror_config::{Config, Security};
 use truemirror_kafka::network::login::local_faults::local_files;
@@ -65,20 +66,22 @@ pub(super) fn files_in_keys(config: &Config, file: &Path, ending: &str) -> BTree
     let Ok((_, tables)) = Config::load_tables(file, config.site.as_deref()) else {
         return BTreeSet::new();
     };
-    BTreeSet::from_iter(files_in_value("", &toml::Value::Table(tables), ending))
+    let texts = texts_in(&tables).into_iter();
+    let files = texts.filter(|(key, _)| key.ends_with(ending));
+    files.map(|(_, file)| file.into()).collect()
 }
 
-fn files_in_value(key: &str, value: &toml::Value, ending: &str) -> Vec<PathBuf> {
-    match value {
-        toml::Value::String(path) if key.ends_with(ending) => vec![path.into()],
-        toml::Value::Array(list) => list
-            .iter()
-            .flat_map(|item| files_in_value(key, item, ending))
-            .collect(),
-        toml::Value::Table(table) => table
-            .iter()
-            .flat_map(|(key, item)| files_in_value(key, item, ending))
-            .collect(),
-        _ => Vec::new(),
+/// Each string in `table` with its dotted key. The script of a shell, after `-c`, is left out.
+pub(super) fn texts_in(table: &toml::Table) -> Vec<(String, &str)> {
+    let mut texts = Vec::new();
+
+    for (key, value) in table {
+        let items = value.as_array().map_or(from_ref(value), Vec::as_slice);
+        for item in items.iter().take_while(|item| item.as_str() != Some("-c")) {
+            texts.extend(item.as_str().map(|text| (key.clone(), text)));
+            let inner = item.as_table().into_iter().flat_map(texts_in);
+            texts.extend(inner.map(|(inner, text)| (format!("{key}.{inner}"), text)));
+        }
     }
+    texts
 }

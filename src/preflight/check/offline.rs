@@ -11,14 +11,13 @@ use truemirror_security::{FileError, TlsServer, read_secret};
 use super::named_files::{clients, files_in_keys};
 use super::report::CheckReport;
 use super::table::Findings;
-use super::{DESTINATION, literals, ports, service_access};
-use crate::survey::Remedy;
+use super::{ALL, DESTINATION, literals, ports, service_access};
 
 const REMEDY: &str = "correct this section, or the file or variable that it refers to";
 
 /// Checks the configuration of each site in `sites`, which were all loaded from `file`.
 pub fn check_offline(sites: &[Config], file: &Path) -> Findings {
-    let mut report = CheckReport::default();
+    let mut report = CheckReport::new(ALL);
     for config in sites {
         check_site(config, file, &mut report);
     }
@@ -29,12 +28,13 @@ fn check_site(config: &Config, file: &Path, report: &mut CheckReport) {
     check_process(config, Some(file), report);
 
     for client in clients(config) {
+        let mut rows = CheckReport::new(client.label);
         let faults = local_faults(client.security);
         if faults.is_empty() {
-            report.ok(client.table, client.label, client.security.protocol());
+            rows.ok(client.table, client.security.protocol());
         }
         for fault in faults {
-            report.fail(client.table, client.label, fault.to_string(), REMEDY);
+            rows.fail(client.table, fault.to_string(), REMEDY);
         }
 
         // Only a warning, because the service can have another KRB5_CONFIG than this command.
@@ -43,36 +43,34 @@ fn check_site(config: &Config, file: &Path, report: &mut CheckReport) {
         {
             let remedy = "authentication cannot work with this file: fix it, or point KRB5_CONFIG \
                           to a different one";
-            report.warn(client.table, client.label, fault, remedy);
+            rows.warn(client.table, fault, remedy);
         }
+        report.rows.append(&mut rows.rows);
     }
 
     if let Err(fault) = read_takeover_port(config) {
-        report.fail(
-            "destination.takeover",
-            DESTINATION,
-            fault.to_string(),
-            REMEDY,
-        );
+        report
+            .fail("destination.takeover", fault.to_string(), REMEDY)
+            .label = DESTINATION.to_owned();
     }
 }
 
 /// The checks that run both with and without `--offline`.
 pub(super) fn check_process(config: &Config, file: Option<&Path>, report: &mut CheckReport) {
     let mirrors = config.mirrors.len();
-    report.ok("configuration", "all", format!("mirrors: {mirrors}"));
-    literals::check(config, report);
-    ports::check(config, report);
-    if let Some(file) = file {
-        service_access::check(config, file, report);
-        check_properties_files(config, file, report);
+    report.ok("configuration", format!("mirrors: {mirrors}"));
+    for mirror in &config.mirrors {
+        literals::commas(mirror, report);
     }
-}
+    report.rows.extend(ports::check(config).rows);
 
-fn check_properties_files(config: &Config, file: &Path, report: &mut CheckReport) {
-    // This check reads the configuration file again, which is impossible if it is a pipe.
-    if !file.is_file() {
+    // The other checks read the configuration file again, which is impossible if it is a pipe.
+    let Some(file) = file.filter(|file| file.is_file()) else {
         return;
+    };
+    report.rows.extend(service_access::check(config, file).rows);
+    if let Ok((_, tables)) = Config::load_tables(file, config.site.as_deref()) {
+        literals::variables(&tables, report);
     }
 
     let files = files_in_keys(config, file, "properties_file");
@@ -80,7 +78,7 @@ fn check_properties_files(config: &Config, file: &Path, report: &mut CheckReport
         .iter()
         .filter_map(|file| properties_file_warning(file))
     {
-        report.warn("configuration", "all", found, Remedy::in_finding());
+        report.warn("configuration", found, "");
     }
 }
 

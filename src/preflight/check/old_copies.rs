@@ -35,7 +35,6 @@ pub(super) fn check(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
 
     report.warn(
         "topics",
-        &clusters.mirror.name,
         format!(
             "these topics on {source} look like MirrorMaker 2's copies from {destination}, and the \
              pair would mirror them back: {}",

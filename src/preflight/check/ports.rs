@@ -9,10 +9,9 @@ use truemirror_security::{TlsServer, Users, read_secret};
 
 use super::report::CheckReport;
 
-const SIDE: &str = "this process";
-
 /// Checks the certificates, the users file and the token file.
-pub(super) fn check(config: &Config, report: &mut CheckReport) {
+pub(super) fn check(config: &Config) -> CheckReport {
+    let mut report = CheckReport::new("this process");
     if config.listener.is_open_to_other_hosts() {
         let found = format!(
             "{} accepts commands from other hosts without authentication, including failovers",
@@ -20,12 +19,14 @@ pub(super) fn check(config: &Config, report: &mut CheckReport) {
         );
         let remedy = "configure [listener.tls] with a client_ca_file or with [listener.sasl], or \
                       make sure that a firewall or network policy protects the port";
-        report.warn("listener.insecure", SIDE, found, remedy);
+        report.warn("listener.insecure", found, remedy);
     }
 
     let mut row = |check: &str, outcome: Result<String, String>, remedy: &str| match outcome {
-        Ok(found) => report.ok(check, SIDE, found),
-        Err(found) => report.fail(check, SIDE, found, remedy),
+        Ok(found) => report.ok(check, found),
+        Err(found) => {
+            report.fail(check, found, remedy);
+        }
     };
 
     for (check, tls) in [
@@ -52,4 +53,5 @@ pub(super) fn check(config: &Config, report: &mut CheckReport) {
         let remedy = "write a token to the file, such as the output of: openssl rand -hex 32";
         row("http.token_file", token.map(|_| "readable".into()), remedy);
     }
+    report
 }

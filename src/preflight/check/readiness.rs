@@ -15,9 +15,8 @@ use truemirror_domain::reasons::rules::InCheck;
 use truemirror_domain::side::BySide;
 use truemirror_readiness::{Depth, Finding, Inspector, Measured, Process, Severity};
 
-use super::cause::RowCause;
 use super::report::{CheckReport, CheckResult, some};
-use crate::survey::{MirrorClusters, Remedy};
+use crate::survey::MirrorClusters;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -44,15 +43,14 @@ pub(super) async fn check(
 
     if let Some(pairing) = &pairing {
         match pairing.names.fault(pairing.link()) {
-            None => report.ok("pair", &mirror.name, pairing.status().summary),
-            Some((found, remedy)) if is_unreadable => report.fail(
-                "pair",
-                &mirror.name,
-                found,
-                Remedy::with_grant(reader, remedy),
-            ),
-            Some((found, _)) if is_new && is_one_file => report.ok("pair", &mirror.name, found),
-            Some((found, remedy)) => report.warn("pair", &mirror.name, found, remedy),
+            None => report.ok("pair", pairing.status().summary),
+            Some((found, remedy)) if is_unreadable => {
+                report.fail("pair", found, remedy).brief.grantee = reader.grantee();
+            }
+            Some((found, _)) if is_new && is_one_file => report.ok("pair", found),
+            Some((found, remedy)) => {
+                report.warn("pair", found, remedy);
+            }
         }
     }
 
@@ -86,28 +84,22 @@ pub(super) async fn check(
                 result = Some(CheckResult::Fail);
             }
 
-            let add_row = match result {
-                Some(CheckResult::Fail) => CheckReport::fail,
-                Some(CheckResult::Warn | CheckResult::Ok) => CheckReport::warn,
-                None => continue,
-            };
-            let is_other_topic_unread =
-                finding.is(Code::StatesUnread) && finding.severity == Severity::Note;
-            let grantee = if is_unreadable && is_other_topic_unread {
-                reader.grantee()
-            } else {
-                finding.grantee
-            };
-            let remedy = Remedy {
-                grantee,
-                ..finding.remedy.into()
-            };
-            add_row(report, "readiness", &verdict.mirror, finding.text, remedy);
+            if is_unreadable && finding.is(Code::StatesUnread) && finding.severity == Severity::Note
+            {
+                finding = finding.granted_by(reader);
+            }
+
+            if let Some(result) = result {
+                report
+                    .add("readiness", result, finding)
+                    .label
+                    .clone_from(&verdict.mirror);
+            }
         }
 
         let processes = verdict.processes.unwrap_or_default();
         if verdict.is_local && processes.len() > 1 {
-            check_listeners(&verdict.mirror, &processes, report).await;
+            check_listeners(&processes, report).await;
         }
     }
 }
@@ -129,7 +121,7 @@ fn row_result(finding: &Finding, is_pair: bool, is_new: bool) -> Option<CheckRes
 }
 
 /// Warns about each process whose listener this host cannot reach.
-async fn check_listeners(mirror: &str, processes: &[Process], report: &mut CheckReport) {
+async fn check_listeners(processes: &[Process], report: &mut CheckReport) {
     let reached = join_all(processes.iter().map(is_reachable)).await;
     // If none is reachable, this host is probably just outside the site.
     if !reached.contains(&true) {
@@ -139,12 +131,13 @@ async fn check_listeners(mirror: &str, processes: &[Process], report: &mut Check
     for (Process { id, listener, .. }, is_reached) in processes.iter().zip(reached) {
         if !is_reached {
             let found = format!("this host cannot reach process {id} at {listener}");
-            report.warn(
-                "listener",
-                mirror,
-                RowCause::UnreachableListener.observed(found),
-                "open this port between all truemirror hosts",
-            );
+            report
+                .warn(
+                    "listener",
+                    found,
+                    "open this port between all truemirror hosts",
+                )
+                .about(listener);
         }
     }
 }

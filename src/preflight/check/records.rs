@@ -9,18 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_config::Config;
-use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
 use truemirror_kafka::admin::markers::{MarkerAccess, marker_access};
 use truemirror_kafka::admin::permissions::{accepts_markers_with_alter, operation_names};
+use truemirror_readiness::Finding;
 
-use super::DESTINATION;
 use super::configs::BatchLimits;
 use super::grants::{Resource, When, required};
+use super::report::CheckResult::Warn;
 use super::report::{CheckReport, some};
 use crate::survey::searches::{Search, search};
 use crate::survey::topics::{MirrorTopics, to_be_copied};
-use crate::survey::{Connected, MirrorClusters, Remedy, SurveyError};
+use crate::survey::{Connected, MirrorClusters, unread};
 
 const MARKERS: &str = "right to write markers";
 const CONTROL_RECORDS: &str = "control records";
@@ -38,29 +38,29 @@ const WITHOUT: &str = "a partition becomes FAILED at its first transaction, comp
 pub(super) async fn markers(config: &Config, destination: &Connected, report: &mut CheckReport) {
     match access(config, destination).await {
         Ok(MarkerAccess::Allowed) => {
-            report.ok(MARKERS, DESTINATION, "truemirror can write control records");
+            report.ok(MARKERS, "truemirror can write control records");
         }
         Ok(MarkerAccess::Denied) => {
             let found = format!("truemirror is not authorized to write control records: {WITHOUT}");
-            report.warn(MARKERS, DESTINATION, found, grant(destination));
+            report.add(MARKERS, Warn, denied(destination, found));
         }
         // The row about the API versions reports this.
         Ok(MarkerAccess::Unsupported) => {}
-        Err(error) => {
-            let found = format!("cannot verify the permission to write control records: {error}");
-            report.warn(MARKERS, DESTINATION, found, "check again");
+        Err(Finding { text, .. }) => {
+            let found = format!("cannot verify the permission to write control records: {text}");
+            report.warn(MARKERS, found, "check again");
         }
     }
 }
 
-async fn access(config: &Config, destination: &Connected) -> Result<MarkerAccess, SurveyError> {
+async fn access(config: &Config, destination: &Connected) -> Result<MarkerAccess, Finding> {
     let connection = destination.any().await?;
     let topic = config.state.topic.as_str().into();
     let access = marker_access(&connection, &topic, destination.time_limit).await;
-    access.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
+    access.map_err(|error| unread(&error))
 }
 
-fn grant(destination: &Connected) -> Remedy {
+fn denied(destination: &Connected, text: String) -> Finding {
     let mut brokers = destination.brokers.iter();
     let when = if brokers.all(|(_, connection)| accepts_markers_with_alter(connection)) {
         When::Markers
@@ -68,11 +68,7 @@ fn grant(destination: &Connected) -> Remedy {
         When::OldMarkers
     };
     let operations = required(when, Resource::Cluster, Side::Destination);
-    Remedy::grant(
-        &destination.tools,
-        &operation_names(&operations),
-        &["--cluster"],
-    )
+    destination.denied(text, &operation_names(&operations), &["--cluster"])
 }
 
 /// Searches the source for records that the destination could not accept. `deleted` holds the
@@ -102,14 +98,13 @@ async fn check_holes(
     // merge this row into the general entry on missing permissions, and hide these topics.
     let allow = match access(clusters.config, destination).await {
         Ok(MarkerAccess::Allowed) | Err(_) => return,
-        Ok(MarkerAccess::Denied) => format!("{}; or ", grant(destination).text),
+        Ok(MarkerAccess::Denied) => format!("{}; or ", denied(destination, String::new()).remedy),
         Ok(MarkerAccess::Unsupported) => String::new(),
     };
 
     let topics = to_be_copied(planned).into_iter();
     let searches: BTreeMap<_, _> = topics.map(|topic| (topic, Search::Hole)).collect();
     let results = search(clusters, &searches, deleted).await;
-    let label = clusters.mirror.name.as_str();
 
     if !results.with_hit.is_empty() {
         let found = format!(
@@ -122,14 +117,14 @@ async fn check_holes(
             "{allow}{}, and move them with a tool that translates offsets",
             clusters.mirror.topics.exclusion(&results.with_hit)
         );
-        report.fail(CONTROL_RECORDS, label, found, remedy);
+        report.fail(CONTROL_RECORDS, found, remedy);
     }
     if !results.unfinished.is_empty() {
         let found = format!(
             "check did not read all records of {}, so they may need control records too",
             some(&Vec::from_iter(&results.unfinished))
         );
-        report.warn(CONTROL_RECORDS, label, found, AFTER_INITIAL_SYNC);
+        report.warn(CONTROL_RECORDS, found, AFTER_INITIAL_SYNC);
     }
 }
 
@@ -144,7 +139,6 @@ async fn check_batches(
         (Arc::clone(topic), Search::BatchAbove { bytes })
     });
     let results = search(clusters, &searches.collect(), deleted).await;
-    let label = clusters.mirror.name.as_str();
 
     if !results.with_hit.is_empty() {
         let found = format!(
@@ -157,14 +151,14 @@ async fn check_batches(
             "ask the cluster's operator for a higher limit, or {}",
             clusters.mirror.topics.exclusion(&results.with_hit)
         );
-        report.fail(BATCH_SIZE, label, found, remedy);
+        report.fail(BATCH_SIZE, found, remedy);
     }
     if !results.unfinished.is_empty() {
         let found = format!(
             "check did not read all records of {}, so they may have a batch that is too large",
             some(&Vec::from_iter(&results.unfinished))
         );
-        report.warn(BATCH_SIZE, label, found, AFTER_INITIAL_SYNC);
+        report.warn(BATCH_SIZE, found, AFTER_INITIAL_SYNC);
     }
 }
 

@@ -5,13 +5,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::Serialize;
+use truemirror_kafka::cluster::tools::Grantee;
+use truemirror_readiness::Finding;
 use truemirror_terminal::output::abridged;
 
-use super::cause::{RowCause, RowFinding};
-use crate::survey::{Connected, Remedy, SurveyError};
-
 /// The result of one check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum CheckResult {
     /// Nothing to do.
@@ -45,117 +44,120 @@ pub(super) struct Row {
     /// The remedy; empty if there is nothing to do.
     pub(super) what_to_do: String,
     #[serde(skip)]
-    pub(super) folding: Folding,
+    pub(super) brief: Brief,
 }
 
-/// The values that the default output uses to merge similar rows.
-#[derive(Clone, Debug)]
-pub(super) struct Folding {
-    /// Replaces `check` in the default output. Scripts select rows by `check` and `label`, so these
-    /// keep the words "source" and "destination", and the names of mirrors.
+/// What only the default output needs to know about a row.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Brief {
+    /// Replaces `check`. Scripts select rows by `check` and `label`, so these keep the words
+    /// "source" and "destination", and the names of mirrors.
     pub(super) title: Option<&'static str>,
-    /// Replaces `label` in the default output.
+    /// Replaces `label`.
     pub(super) place: Option<String>,
-    /// `None` if the row is never merged with other rows.
-    pub(super) cause: Option<RowCause>,
-    /// The topic or server that `found` is about.
-    pub(super) subject: Option<Arc<str>>,
-    pub(super) remedy: Remedy,
+    /// The topic or server that `found` is about. Rows without one are never merged.
+    pub(super) subject: Option<String>,
+    /// See [`Finding::grantee`].
+    pub(super) grantee: Option<Arc<Grantee>>,
+    /// What users can do who cannot obtain that grant.
+    pub(super) alternative: Option<&'static str>,
+    /// `found` already says what to do.
+    pub(super) omits_remedy: bool,
+}
+
+impl Row {
+    pub(super) fn about(&mut self, subject: &str) -> &mut Self {
+        self.brief.subject = Some(subject.to_owned());
+        self
+    }
+
+    pub(super) fn or(&mut self, alternative: &'static str) {
+        self.what_to_do += &format!("; or {alternative}");
+        self.brief.alternative = Some(alternative);
+    }
 }
 
 /// The rows that the checks have added, in their order.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct CheckReport {
+    /// The label of new rows.
+    label: String,
     pub(super) rows: Vec<Row>,
 }
 
 impl CheckReport {
+    pub(super) fn new(label: &str) -> Self {
+        Self {
+            label: label.to_owned(),
+            rows: Vec::new(),
+        }
+    }
+
     pub(super) fn has(&self, result: CheckResult) -> bool {
         self.rows.iter().any(|row| row.result == result)
     }
 
-    pub(super) fn ok(&mut self, check: &str, label: &str, found: impl Into<RowFinding>) {
-        self.push(
-            check,
-            label,
-            CheckResult::Ok,
-            found.into(),
-            Remedy::default(),
-        );
+    pub(super) fn ok(&mut self, check: &str, found: impl Into<String>) {
+        self.push(check, CheckResult::Ok, found.into(), String::new());
     }
 
+    /// `remedy` is empty if `found` already says what to do.
     pub(super) fn warn(
         &mut self,
         check: &str,
-        label: &str,
-        found: impl Into<RowFinding>,
-        remedy: impl Into<Remedy>,
-    ) {
-        self.push(check, label, CheckResult::Warn, found.into(), remedy.into());
+        found: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> &mut Row {
+        self.push(check, CheckResult::Warn, found.into(), remedy.into())
     }
 
     pub(super) fn fail(
         &mut self,
         check: &str,
-        label: &str,
-        found: impl Into<RowFinding>,
-        remedy: impl Into<Remedy>,
-    ) {
-        self.push(check, label, CheckResult::Fail, found.into(), remedy.into());
+        found: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> &mut Row {
+        self.push(check, CheckResult::Fail, found.into(), remedy.into())
     }
 
-    /// Adds a FAIL row for a request that a cluster rejected.
-    pub(super) fn refused(
+    pub(super) fn add(&mut self, check: &str, result: CheckResult, finding: Finding) -> &mut Row {
+        let row = self.push(check, result, finding.text, finding.remedy);
+        row.brief.grantee = finding.grantee;
+        row
+    }
+
+    pub(super) fn push(
         &mut self,
         check: &str,
-        label: &str,
-        cluster: &Connected,
-        error: SurveyError,
-    ) {
-        let remedy = if error.remedy.is_empty() {
-            cluster.see_log().into()
-        } else {
-            error.remedy
-        };
-        self.fail(
-            check,
-            label,
-            format!("{}: {}", cluster.name(), error.found),
-            remedy,
-        );
-    }
-
-    /// Adds the rows of `other`, which the default output shows under this title and place.
-    pub(super) fn add_titled(&mut self, other: Self, title: &'static str, place: &str) {
-        for mut row in other.rows {
-            row.folding.title = Some(title);
-            row.folding.place = Some(place.to_owned());
-            self.rows.push(row);
-        }
-    }
-
-    fn push(
-        &mut self,
-        check: &str,
-        label: &str,
         result: CheckResult,
-        found: RowFinding,
-        remedy: Remedy,
-    ) {
-        self.rows.push(Row {
+        found: String,
+        mut remedy: String,
+    ) -> &mut Row {
+        let omits_remedy = remedy.is_empty();
+        if omits_remedy && result != CheckResult::Ok {
+            remedy.push_str("follow the advice in the message");
+        }
+
+        self.rows.push_mut(Row {
             check: check.to_owned(),
-            label: label.to_owned(),
+            label: self.label.clone(),
             result,
-            found: found.text,
-            what_to_do: remedy.text.clone(),
-            folding: Folding {
-                title: None,
-                place: None,
-                cause: found.cause,
-                subject: found.subject,
-                remedy,
+            found,
+            what_to_do: remedy,
+            brief: Brief {
+                omits_remedy,
+                ..Brief::default()
             },
-        });
+        })
+    }
+}
+
+/// Says which topics or groups a mirror's patterns match.
+pub(super) fn matches(noun: &str, names: &[Arc<str>]) -> String {
+    match names.len() {
+        0 => format!("no {noun} matches"),
+        1 => format!("1 {noun} matches: {}", some(names)),
+        count => format!("{count} {noun}s match: {}", some(names)),
     }
 }
 

@@ -32,21 +32,20 @@ const CREDENTIALS: &str = "/run/credentials";
 
 /// The findings of this check as `check` prints them; empty without any.
 pub fn unreadable_for_service(config: &Config, file: &Path) -> String {
-    let mut report = CheckReport::default();
-    check(config, file, &mut report);
-    problems_text(report.rows.iter().collect())
+    problems_text(check(config, file).rows.iter().collect())
 }
 
-/// Adds a row for each file that the service could not read. Does nothing unless root runs the
+/// Returns a row for each file that the service could not read. It is empty unless root runs the
 /// command.
-pub(super) fn check(config: &Config, file: &Path, report: &mut CheckReport) {
+pub(super) fn check(config: &Config, file: &Path) -> CheckReport {
+    let mut report = CheckReport::new(LABEL);
     let is_root = fs::metadata("/proc/self").is_ok_and(|process| process.uid() == ROOT);
     // A pipe can be read only once, and no service reads it.
     if !is_root || !file.is_file() {
-        return;
+        return report;
     }
     let Some(service) = Service::of(file) else {
-        return;
+        return report;
     };
 
     // A file that does not exist is reported by other checks.
@@ -67,29 +66,25 @@ pub(super) fn check(config: &Config, file: &Path, report: &mut CheckReport) {
             for refusal in refusals {
                 let found = format!("the user {user} cannot read {refusal}");
                 if service.is_certain {
-                    report.fail(CHECK, LABEL, found, remedy.as_str());
+                    report.fail(CHECK, found, remedy.as_str());
                 } else {
                     let remedy = format!("if truemirror runs as this user, {remedy}");
-                    report.warn(CHECK, LABEL, found, remedy);
+                    report.warn(CHECK, found, remedy);
                 }
             }
         }
         Err(error) => {
             let found = format!("cannot test the files as the user {user}: {error}");
-            report.warn(
-                CHECK,
-                LABEL,
-                found,
-                "run truemirror check --offline as this user",
-            );
+            report.warn(CHECK, found, "run truemirror check --offline as this user");
         }
     }
 
     if service.is_unit {
         for found in files.iter().filter_map(|path| hidden_from_unit(path)) {
-            report.warn(CHECK, LABEL, found, remedy.as_str());
+            report.warn(CHECK, found, remedy.as_str());
         }
     }
+    report
 }
 
 /// The service that will read a configuration.

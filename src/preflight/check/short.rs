@@ -3,10 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use truemirror_terminal::output::grouped;
+
 use super::grants::Script;
 use super::report::{CheckResult, Row, some};
 use super::table::{Findings, summary};
-use crate::clauses;
+use crate::wording;
 
 const ABOUT_SHORTCUTS: &str = "Omit \"| sh -e\" to review the commands first. With Strimzi, use \
                                check --grants --strimzi instead.";
@@ -20,9 +22,8 @@ impl Findings {
 
         let mut entries = Vec::new();
         for script in &self.scripts {
-            let is_granted = |row: &mut &Row| {
-                row.folding.remedy.grantee.is_some() && row.folding.remedy.grantee == script.grantee
-            };
+            let is_granted =
+                |row: &mut &Row| row.brief.grantee.is_some() && row.brief.grantee == script.grantee;
             let lacking_permissions: Vec<_> = problems.extract_if(.., is_granted).collect();
             entries.push(Entry::from_missing_permissions(
                 script,
@@ -67,28 +68,25 @@ struct Entry<'r> {
 }
 
 impl<'r> Entry<'r> {
-    /// Builds an entry that shows the first row in full. For each other row it names only the topic
-    /// or server, or the finding if the row has no subject.
+    /// Builds an entry that shows the first row in full, and only the subjects of the others.
     fn from_cause(first: &'r Row, others: &[&Row]) -> Self {
-        let found = clauses::lines(&first.found).into_iter();
+        let found = wording::clauses(&first.found).into_iter();
         let mut lines: Vec<String> = found.map(str::to_owned).collect();
 
-        let subjects: Vec<&str> = others
-            .iter()
-            .map(|row| row.folding.subject.as_deref().unwrap_or(&row.found))
-            .collect();
+        let subjects = others.iter().filter_map(|row| row.brief.subject.as_deref());
+        let subjects = Vec::from_iter(subjects);
         if !subjects.is_empty() {
             let count = subjects.len();
             lines.push(format!("also affects {count} more: {}", some(&subjects)));
         }
-        if !first.folding.remedy.is_in_finding {
+        if !first.brief.omits_remedy {
             lines.push(first.what_to_do.clone());
         }
 
         Self {
             result: first.result,
-            title: first.folding.title.unwrap_or(&first.check),
-            places: vec![first.folding.place.as_deref().unwrap_or(&first.label)],
+            title: first.brief.title.unwrap_or(&first.check),
+            places: vec![first.brief.place.as_deref().unwrap_or(&first.label)],
             lines,
         }
     }
@@ -105,7 +103,7 @@ impl<'r> Entry<'r> {
         let mut lines = vec![format!("{user} is missing {}", script.missing.summary())];
         let failures = rows.iter().filter(|row| row.result == CheckResult::Fail);
         if let Some(topic) = failures
-            .filter_map(|row| row.folding.subject.as_deref())
+            .filter_map(|row| row.brief.subject.as_deref())
             .min()
         {
             lines.push(format!("this blocks topics such as {topic}"));
@@ -115,7 +113,7 @@ impl<'r> Entry<'r> {
         // Alternatives to granting, such as turning a feature off, are offered only if no required
         // permission is missing.
         if !has_failed {
-            let alternatives = rows.iter().filter_map(|row| row.folding.remedy.alternative);
+            let alternatives = rows.iter().filter_map(|row| row.brief.alternative);
             let alternatives = BTreeSet::from_iter(alternatives).into_iter();
             lines.extend(alternatives.map(|alternative| format!("or {alternative}")));
         }
@@ -150,16 +148,7 @@ impl<'r> Entry<'r> {
 
 /// Merges rows with the same cause into entries, in the order of their first rows.
 fn fold(rows: Vec<&Row>) -> Vec<Entry<'_>> {
-    let mut causes: Vec<(&Row, Vec<&Row>)> = Vec::new();
-    for row in rows {
-        match causes
-            .iter_mut()
-            .find(|(first, _)| have_same_cause(first, row))
-        {
-            Some((_, others)) => others.push(row),
-            None => causes.push((row, Vec::new())),
-        }
-    }
+    let causes = grouped(rows, cause_of);
 
     // Both mirrors of a pair report the same problems with a cluster or the configuration file.
     // Merge such identical entries.
@@ -181,31 +170,33 @@ fn fold(rows: Vec<&Row>) -> Vec<Entry<'_>> {
     entries
 }
 
-fn have_same_cause(first: &Row, second: &Row) -> bool {
-    first.folding.cause.is_some()
-        && first.folding.cause == second.folding.cause
-        && first.check == second.check
-        && first.label == second.label
-        && first.result == second.result
+/// What is left of a row without its subject, and without the offsets and counts that it has found.
+fn cause_of(row: &Row) -> impl Ord {
+    let subject = row.brief.subject.as_deref();
+    let without_subject = |text| wording::words_without(subject.unwrap_or_default(), text);
+
+    let mut found = without_subject(&row.found);
+    found.retain(|word| subject.is_none() || !word.starts_with(|c: char| c.is_ascii_digit()));
+    let remedy = without_subject(&row.what_to_do);
+    (&row.check, &row.label, row.result, found, remedy)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::cause::RowCause;
     use crate::check::report::CheckReport;
-    use crate::survey::Remedy;
 
     #[test]
     fn topics_with_the_same_cause_are_reported_together() {
-        let mut report = CheckReport::default();
+        let mut report = CheckReport::new("m");
         let topics = ["a", "b", "c"];
         for name in topics {
-            report.ok("topics", "m", name);
-            let found = RowCause::UnfitPartitions.at_topic(name, format!("{name}: refused"));
-            report.fail("topics", "m", found, "repair");
+            report.ok("topics", name);
+            report
+                .fail("topics", format!("{name}: refused"), "repair")
+                .about(name);
         }
-        report.fail("topics", "m", "a: hidden", Remedy::in_finding());
+        report.fail("topics", "a: hidden", "");
         let text = Findings::new(report, Vec::new()).short();
         assert_eq!(
             Vec::from_iter(text.lines().map(str::trim)),
@@ -221,13 +212,13 @@ mod tests {
 
     #[test]
     fn a_problem_that_affects_both_directions_is_reported_once() {
-        let mut rows = CheckReport::default();
-        rows.fail("source brokers", "eu-to-us", "broker 2 is down", "start it");
-        rows.fail("destination brokers", "eu", "broker 2 is down", "start it");
-        let mut report = CheckReport::default();
-        report.add_titled(rows, "connection", "eu");
-        report.warn("group", "us", "foreign", Remedy::in_finding());
-        report.warn("group", "eu", "foreign", Remedy::in_finding());
+        let mut report = CheckReport::new("eu");
+        for check in ["source brokers", "destination brokers"] {
+            let row = report.fail(check, "broker 2 is down", "start it");
+            row.brief.title = Some("connection");
+        }
+        report.warn("group", "foreign", "").label = "us".to_owned();
+        report.warn("group", "foreign", "");
 
         let text = Findings::new(report, Vec::new()).short();
         assert_eq!(

@@ -7,9 +7,9 @@ use truemirror_config as config;
 use truemirror_coordinator::Unwritable;
 use truemirror_kafka::admin::new_topics::POLICY_ADVICE;
 
-use super::DESTINATION;
 use super::missing_permissions;
 use super::report::CheckReport;
+use super::report::CheckResult::Fail;
 use crate::survey::Connected;
 use crate::survey::state::{creation, errors};
 
@@ -26,19 +26,20 @@ pub(super) async fn topic(
         // The rows below name all missing permissions.
         Ok(None | Some(Unwritable::Denied)) => {}
         Ok(Some(cause)) => {
-            return report.fail(
+            report.fail(
                 TOPIC,
-                DESTINATION,
                 cause.words(&name),
                 cause.remedy(&destination.cluster, &name),
             );
+            return;
         }
-        Err(error) => report.warn(
-            TOPIC,
-            DESTINATION,
-            format!("cannot check that {name} is writable: {error}"),
-            destination.see_log(),
-        ),
+        Err(error) => {
+            report.warn(
+                TOPIC,
+                format!("cannot check that {name} is writable: {error}"),
+                destination.see_log(),
+            );
+        }
     }
 
     match destination.listing.topics.get(&name) {
@@ -50,12 +51,8 @@ pub(super) async fn topic(
                 "inspect the topic with {}",
                 destination.tools.describe_topic(&name)
             );
-            return report.fail(
-                TOPIC,
-                DESTINATION,
-                format!("{name}: {}", topic.error),
-                remedy,
-            );
+            report.fail(TOPIC, format!("{name}: {}", topic.error), remedy);
+            return;
         }
         // The first start of `run` creates the topic.
         None => match creation(state, destination).await {
@@ -65,7 +62,7 @@ pub(super) async fn topic(
                     "{name} would be created: {} partitions, replication factor {}",
                     new.partitions, new.replication_factor
                 );
-                report.ok(TOPIC, DESTINATION, found);
+                report.ok(TOPIC, found);
 
                 for concession in accepted.concessions {
                     let found = format!(
@@ -75,10 +72,13 @@ pub(super) async fn topic(
                     let remedy = format!(
                         "truemirror works with this topic. To keep the value, {POLICY_ADVICE}"
                     );
-                    report.warn(TOPIC, DESTINATION, found, remedy);
+                    report.warn(TOPIC, found, remedy);
                 }
             }
-            Err(error) => return report.fail(TOPIC, DESTINATION, error.found, error.remedy),
+            Err(error) => {
+                report.add(TOPIC, Fail, error);
+                return;
+            }
         },
     }
 
@@ -101,9 +101,9 @@ async fn existing(
             Some(policy) => format!("{name}, {partitions} partitions, cleanup.policy={policy}"),
             None => format!("{name}, {partitions} partitions"),
         };
-        report.ok(TOPIC, DESTINATION, found);
+        report.ok(TOPIC, found);
     }
     for error in errors {
-        report.fail(TOPIC, DESTINATION, error.found, error.remedy);
+        report.add(TOPIC, Fail, error);
     }
 }

@@ -81,11 +81,11 @@ mod tests {
 
     #[test]
     fn one_failed_row_fails_the_check_and_the_table_shows_all_rows() {
-        let mut report = CheckReport::default();
-        report.ok("versions", "destination", "good");
-        report.warn("topics", "m", "compacted", "exclude it");
+        let mut report = CheckReport::new("m");
+        report.ok("versions", "good");
+        report.warn("topics", "compacted", "exclude it");
         assert!(!Findings::new(report.clone(), Vec::new()).failed());
-        report.fail("brokers", "m", "refused", "start it");
+        report.fail("brokers", "refused", "start it");
         let report = Findings::new(report, Vec::new());
         assert!(report.failed());
         let text = report.to_string();

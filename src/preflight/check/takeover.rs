@@ -4,9 +4,8 @@
 use truemirror_config::Destination;
 use truemirror_takeover::Takeover;
 
-use super::DESTINATION;
 use super::report::CheckReport;
-use crate::survey::{Connected, Remedy};
+use crate::survey::Connected;
 
 const CHECK: &str = "takeover";
 
@@ -26,8 +25,10 @@ pub(super) async fn check(
                 "truemirror can join the cluster as broker {}",
                 table.broker_id
             );
-            report.ok(CHECK, DESTINATION, found);
+            report.ok(CHECK, found);
         }
-        Err(error) => report.fail(CHECK, DESTINATION, error.to_string(), Remedy::in_finding()),
+        Err(error) => {
+            report.fail(CHECK, error.to_string(), "");
+        }
     }
 }

@@ -6,7 +6,6 @@
 use truemirror_domain::topics::tiering::{TIERING_PATTERNS, is_tiered};
 use truemirror_kafka::admin::tiering::TieredStorage;
 
-use super::cause::RowCause;
 use super::report::{CheckReport, some};
 use crate::survey::MirrorClusters;
 use crate::survey::topics::{MirrorTopics, TopicPlan};
@@ -18,7 +17,6 @@ pub(super) async fn check(
     planned: &MirrorTopics,
     report: &mut CheckReport,
 ) {
-    let label = clusters.mirror.name.as_str();
     let storage = TieredStorage::of(&clusters.destination.cluster);
 
     let mut tiered_copies = Vec::new();
@@ -35,12 +33,7 @@ pub(super) async fn check(
                 "{name} has remote.storage.enable=true, but the mirrored topic is not tiered"
             );
             let remedy = remedy(clusters, storage.is_enabled().await);
-            report.warn(
-                CHECK,
-                label,
-                RowCause::TieredStorage.at_topic(name, found),
-                remedy,
-            );
+            report.warn(CHECK, found, remedy).about(name);
         }
     }
     if tiered_copies.is_empty() {
@@ -55,9 +48,9 @@ pub(super) async fn check(
     if clusters.config.destination.takeover.is_some() {
         let remedy =
             "allow time for writing fillers, and use on_divergence = \"recreate\" for repairs";
-        report.warn(CHECK, label, found, remedy);
+        report.warn(CHECK, found, remedy);
     } else {
-        report.ok(CHECK, label, found);
+        report.ok(CHECK, found);
     }
 }
 

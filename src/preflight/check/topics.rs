@@ -6,20 +6,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_config::{Mirror, Scope};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::topics::replication::Replication;
 use truemirror_domain::topics::rescue::is_rescue_topic;
 use truemirror_domain::topics::selection::TopicSelection;
 use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_kafka::cluster::TopicMetadata;
 use truemirror_kafka::cluster::grants::Kind;
+use truemirror_readiness::{Finding, Severity};
 
-use super::cause::{RowCause, RowFinding};
 use super::missing_permissions;
 use super::permissions::ORIGINAL;
-use super::report::{CheckReport, some};
-use crate::survey::state::read_remedy;
+use super::report::CheckResult::{Fail, Warn};
+use super::report::{CheckReport, matches, some};
+use crate::survey::state::unreadable;
 use crate::survey::topics::{MirrorTopics, Topic, TopicPlan};
-use crate::survey::{Connected, MirrorClusters, Remedy, SurveyError};
+use crate::survey::{Connected, MirrorClusters};
 
 /// Checks every topic that the mirror selects.
 pub(super) async fn check(
@@ -29,17 +31,11 @@ pub(super) async fn check(
 ) {
     let mirror = clusters.mirror;
     let destination = clusters.destination;
-    let label = mirror.name.as_str();
 
     check_patterns(clusters, report).await;
     let matched = matching_topics(clusters, report).await;
     let names: Vec<Arc<str>> = matched.keys().cloned().collect();
-    let found = match names.len() {
-        0 => "no topic matches".to_owned(),
-        1 => format!("1 topic matches: {}", some(&names)),
-        count => format!("{count} topics match: {}", some(&names)),
-    };
-    report.ok("topics", label, found);
+    report.ok("topics", matches("topic", &names));
     check_replication(mirror, destination, &matched, report);
 
     if names.is_empty() {
@@ -64,15 +60,11 @@ fn planned_topics<'t>(
     report: &mut CheckReport,
 ) {
     const CREATION: &str = "topic creation";
-    let label = clusters.mirror.name.as_str();
     let destination = clusters.destination.name();
 
     let mut compacted = Vec::new();
     let mut creatable = 0_usize;
     let mut refused = 0_usize;
-    // An unreachable cluster gives the same reason for all topics, so they share a row.
-    let mut unknown: BTreeMap<&SurveyError, Vec<&Arc<str>>> = BTreeMap::new();
-
     for (name, topic) in topics {
         match &topic.plan {
             TopicPlan::Create { source, .. } | TopicPlan::Keep { source, .. } => {
@@ -83,33 +75,17 @@ fn planned_topics<'t>(
                 let is_new = matches!(topic.plan, TopicPlan::Create { .. });
                 creatable = creatable.saturating_add(usize::from(is_new));
             }
-            TopicPlan::Unfit(reason) => {
-                let found = RowCause::UnfitPartitions.at_topic(name, format!("{name}: {reason}"));
-                report.fail("partitions", label, found, Remedy::in_finding());
+            TopicPlan::Refused(error) if error.is(Code::TooManyPartitions) => {
+                fail_topic("partitions", name, error, report);
             }
+            TopicPlan::Refused(error) => fail_topic("topics", name, error, report),
             TopicPlan::Uncreatable(error) => {
                 refused = refused.saturating_add(1);
-                let found = observed_error(error, Some(name), error.found.clone());
-                report.fail(CREATION, label, found, error.remedy.clone());
+                report.add(CREATION, Fail, error.clone()).about(name);
             }
-            TopicPlan::Unknown(error) => unknown.entry(error).or_default().push(name),
-            TopicPlan::Taken { by, reason } => {
-                let found = RowCause::Taken(by.clone()).at_topic(name, format!("{name}: {reason}"));
-                report.fail("topics", label, found, Remedy::in_finding());
-            }
+            TopicPlan::Unknown(error) => fail_topic("topic configs", name, error, report),
             TopicPlan::Leave(_) | TopicPlan::StandsBy(_) => {}
         }
-    }
-
-    for (error, topics) in unknown {
-        let remedy = if error.remedy.is_empty() {
-            "check the broker's log".into()
-        } else {
-            error.remedy.clone()
-        };
-        let text = format!("{}: {}", some(&topics), error.found);
-        let found = observed_error(error, topics.first().copied(), text);
-        report.fail("topic configs", label, found, remedy);
     }
 
     if !compacted.is_empty() {
@@ -118,50 +94,47 @@ fn planned_topics<'t>(
              so schema registries and Kafka Connect cannot start on them: {}",
             some(&compacted)
         );
-        report.ok("cleanup.policy", label, found);
+        report.ok("cleanup.policy", found);
     }
 
     if creatable > 0 {
         let total = creatable.saturating_add(refused);
         let found = format!("{destination} would create {creatable} of {total} missing topics");
-        report.ok(CREATION, label, found);
+        report.ok(CREATION, found);
     }
 }
 
-/// Builds the finding for an error. Topics that a cluster rejects with the same error code get the
-/// same cause, and are thus reported together, if the code is specific enough.
-fn observed_error(error: &SurveyError, topic: Option<&Arc<str>>, text: String) -> RowFinding {
-    let refusal = error.refusal.filter(|refusal| refusal.tells_cause());
-    RowFinding {
-        text,
-        cause: refusal.map(RowCause::Refused),
-        subject: topic.cloned(),
-    }
+fn fail_topic(check: &str, topic: &str, error: &Finding, report: &mut CheckReport) {
+    let mut finding = error.clone();
+    finding.text.insert_str(0, &format!("{topic}: "));
+    report.add(check, Fail, finding).about(topic);
 }
 
-/// The remedy for a pattern without a match.
-async fn pattern_remedy(source: &Connected, pattern: &str) -> Remedy {
-    const CORRECT: &str = "unless the topic will be created later, correct the pattern (it must match the whole name)";
+/// The finding `text` about a pattern without a match.
+async fn unmatched(source: &Connected, pattern: &str, text: String) -> Finding {
+    const CORRECT: &str = "unless the topic will be created later, correct the pattern (it must \
+                           match the whole name)";
 
     let mut scopes = Scope::of(pattern);
     scopes.retain(Scope::can_have_topics);
-    if scopes.is_empty() {
-        return "correct the pattern: topic names contain only letters, digits, dots, underscores \
-                and hyphens"
-            .into();
-    }
-
-    match source.missing_grant(ORIGINAL, Kind::Topic, &scopes).await {
-        Ok(Some(grant)) => Remedy {
-            text: format!(
+    let remedy = match source
+        .missing_grant(&text, ORIGINAL, Kind::Topic, &scopes)
+        .await
+    {
+        _ if scopes.is_empty() => "correct the pattern: topic names contain only letters, digits, \
+                                   dots, underscores and hyphens"
+            .to_owned(),
+        Ok(Some(denied)) => {
+            let remedy = format!(
                 "{CORRECT}, or grant truemirror access to the topic: {}",
-                grant.text
-            ),
-            ..grant
-        },
-        Ok(None) => CORRECT.into(),
-        Err(cause) => format!("{CORRECT}. The topic may also be hidden: {cause}").into(),
-    }
+                denied.remedy
+            );
+            return Finding { remedy, ..denied };
+        }
+        Ok(None) => CORRECT.to_owned(),
+        Err(cause) => format!("{CORRECT}. The topic may also be hidden: {cause}"),
+    };
+    Finding::new(Severity::Note, Code::TopicAbsent, text, remedy)
 }
 
 /// Adds a row for each pattern without a match, and for each topic that is skipped to avoid a
@@ -170,7 +143,6 @@ async fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport)
     let mirror = clusters.mirror;
     let source = &clusters.source.listing;
     let tools = &clusters.source.tools;
-    let label = mirror.name.as_str();
     let filter = &mirror.topics.filter;
 
     // If a pair has never run, only one of the clusters has the topics. So a match on the
@@ -185,25 +157,25 @@ async fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport)
         .collect();
     for text in filter.include.texts() {
         if !used.contains(text) {
-            report.warn(
+            let found = format!(
+                "include {text:?} matches no topic on {}",
+                clusters.source.name()
+            );
+            report.add(
                 "topics",
-                label,
-                format!(
-                    "include {text:?} matches no topic on {}",
-                    clusters.source.name()
-                ),
-                pattern_remedy(clusters.source, text).await,
+                Warn,
+                unmatched(clusters.source, text, found).await,
             );
         }
     }
 
     let is_impossible = |text: &&str| !Scope::of(text).iter().any(Scope::can_have_topics);
     for text in filter.exclude.texts().filter(is_impossible) {
-        report.warn(
+        let found = format!("exclude {text:?} cannot match any topic");
+        report.add(
             "topics",
-            label,
-            format!("exclude {text:?} cannot match any topic"),
-            pattern_remedy(clusters.source, text).await,
+            Warn,
+            unmatched(clusters.source, text, found).await,
         );
     }
 
@@ -216,12 +188,10 @@ async fn check_patterns(clusters: &MirrorClusters<'_>, report: &mut CheckReport)
             "{} is not mirrored, because its name suggests a replication cycle",
             tools.topic(name)
         );
-        report.warn(
-            "topics",
-            label,
-            RowCause::ReplicationCycle.at_topic(tools.topic(name), found),
-            "add its name to mirror.topics.include or to mirror.topics.exclude",
-        );
+        let remedy = "add its name to mirror.topics.include or to mirror.topics.exclude";
+        report
+            .warn("topics", found, remedy)
+            .about(tools.topic(name));
     }
 }
 
@@ -231,8 +201,6 @@ async fn matching_topics(
     report: &mut CheckReport,
 ) -> BTreeMap<Arc<str>, TopicMetadata> {
     let source = &clusters.source.listing;
-    let tools = &clusters.source.tools;
-    let label = clusters.mirror.name.as_str();
     let filter = &clusters.mirror.topics.filter;
 
     let selector = clusters.selector();
@@ -244,26 +212,18 @@ async fn matching_topics(
             && !is_rescue_topic(name)
         {
             let found = format!("{name} is an internal topic, which truemirror does not mirror");
-            report.warn(
-                "topics",
-                label,
-                RowCause::InternalTopic.at_topic(name, found),
-                format!(
-                    "to silence this warning, {}",
-                    clusters.mirror.topics.exclusion([name])
-                ),
-            );
+            report
+                .warn(
+                    "topics",
+                    found,
+                    format!(
+                        "to silence this warning, {}",
+                        clusters.mirror.topics.exclusion([name])
+                    ),
+                )
+                .about(name);
         }
-        if !selection.is_selected() {
-            continue;
-        }
-
-        if !topic.error.is_none() {
-            let remedy = format!("inspect the topic with {}", tools.describe_topic(name));
-            let found = format!("{name}: {}", topic.error);
-            let found = RowCause::TopicError(topic.error).at_topic(name, found);
-            report.fail("topics", label, found, remedy);
-        } else {
+        if selection.is_selected() {
             matched.insert(Arc::clone(name), topic.clone());
         }
     }
@@ -272,18 +232,14 @@ async fn matching_topics(
         |name: &Arc<str>| selector.selection(name, source) == TopicSelection::OriginUnknown;
     if matched.keys().any(is_unknown) {
         let state_topic = clusters.config.state.topic.as_str();
-        let remedy = read_remedy(&clusters.config.state, clusters.source).await;
-        report.warn(
-            "topics",
-            label,
-            format!(
-                "cannot read {state_topic} on {source}, so truemirror would also mirror the topics \
-                 that {source} receives from {destination}",
-                source = clusters.source.name(),
-                destination = clusters.destination.name()
-            ),
-            remedy,
+        let text = format!(
+            "cannot read {state_topic} on {source}, so truemirror would also mirror the topics \
+             that {source} receives from {destination}",
+            source = clusters.source.name(),
+            destination = clusters.destination.name()
         );
+        let finding = unreadable(&text, &clusters.config.state, clusters.source).await;
+        report.add("topics", Warn, finding);
     }
     matched
 }
@@ -304,19 +260,18 @@ fn check_replication(
     report: &mut CheckReport,
 ) {
     const CHECK: &str = "replication factor";
-    let label = mirror.name.as_str();
     let factor = mirror.topics.replication_factor;
     let brokers = destination.listing.brokers.len();
     if lacks_brokers(mirror, destination) {
-        return report.fail(
+        report.fail(
             CHECK,
-            label,
             format!(
                 "configured as {factor}, but {} has {brokers} brokers",
                 destination.name()
             ),
             "start more brokers, or lower mirror.topics.replication_factor",
         );
+        return;
     }
 
     let loses_replicas = |original: &TopicMetadata| {
@@ -347,14 +302,14 @@ fn check_replication(
         } else {
             "raise mirror.topics.replication_factor, or remove this setting"
         };
-        report.warn(CHECK, label, found, remedy);
+        report.warn(CHECK, found, remedy);
     } else if factor < 0 {
         let found = format!(
             "the same as on the source, and at least the default of {}, {brokers} brokers",
             destination.name()
         );
-        report.ok(CHECK, label, found);
+        report.ok(CHECK, found);
     } else {
-        report.ok(CHECK, label, format!("{factor} of {brokers} brokers"));
+        report.ok(CHECK, format!("{factor} of {brokers} brokers"));
     }
 }

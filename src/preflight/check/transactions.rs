@@ -15,7 +15,6 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::topic_ends;
 
-use super::cause::RowCause;
 use super::report::CheckReport;
 use crate::survey::MirrorClusters;
 use crate::survey::samples::holes_in;
@@ -55,9 +54,10 @@ pub(super) async fn check(
         {
             let rates = rates.per_transaction(sample.missing, sample.holes).found();
             let found = format!("{}, partition {}: {rates}", name.topic, name.partition);
-            let found = RowCause::FastTransactions.at_topic(&name.topic, found);
             let remedy = Rates::remedy(clusters.mirror.fill.method, clusters.mirror.append.overlap);
-            report.warn("transactions", &clusters.mirror.name, found, remedy);
+            report
+                .warn("transactions", found, remedy)
+                .about(&name.topic);
         }
     }
 }

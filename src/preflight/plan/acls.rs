@@ -7,15 +7,18 @@ use truemirror_domain::side::BySide;
 use truemirror_kafka::admin::default_access::DefaultAccess;
 
 use super::rows::{Action, Row};
-use crate::survey::MirrorClusters;
 use crate::survey::acls::{AclPlan, plan_acls};
+use crate::survey::{Connected, MirrorClusters};
 
 const WHAT: &str = "acl";
 
 /// One row for each ACL to create or remove.
 pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing>) -> Vec<Row> {
     let (source, destination) = tokio::join!(clusters.source.acls(), clusters.destination.acls());
-    let note = |action, remark: &str| vec![clusters.note(WHAT, action, remark)];
+    let without_authorizer = |cluster: &Connected| {
+        let remark = format!("{} has no authorizer", cluster.name());
+        vec![clusters.note(WHAT, Action::Leave, remark)]
+    };
     let rules = match (source, destination) {
         (Ok(Some(source)), Ok(Some(destination))) => BySide {
             source,
@@ -23,24 +26,9 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing
         },
         // Nobody has asked for a sync, so there is nothing to explain.
         _ if clusters.mirror.acls.filter.is_empty() => return Vec::new(),
-        (Ok(None), _) => {
-            return note(
-                Action::Leave,
-                &format!("{} has no authorizer", clusters.source.name()),
-            );
-        }
-        (_, Ok(None)) => {
-            return note(
-                Action::Leave,
-                &format!("{} has no authorizer", clusters.destination.name()),
-            );
-        }
-        (Err(error), _) => {
-            return vec![clusters.unknown_at(clusters.source, WHAT, &error)];
-        }
-        (_, Err(error)) => {
-            return vec![clusters.unknown_at(clusters.destination, WHAT, &error)];
-        }
+        (Ok(None), _) => return without_authorizer(clusters.source),
+        (_, Ok(None)) => return without_authorizer(clusters.destination),
+        (Err(error), _) | (_, Err(error)) => return vec![clusters.unknown(WHAT, &error)],
     };
 
     let AclPlan {

@@ -4,7 +4,6 @@
 //! records.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem::{Discriminant, discriminant};
 use std::sync::Arc;
 
 use truemirror_coordinator::Pairing;
@@ -13,20 +12,20 @@ use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::repair_guard::no_permit;
 use truemirror_domain::gate::{Destruction, Passage};
 use truemirror_domain::reasons::recover_command;
-use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
 use truemirror_domain::state_topic::permit::{Approval, Grantor, RepairPermit};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
-use truemirror_removal::{Preview, Removal, RepairBlocker, Resource, Settings, Subject, Unknown};
+use truemirror_removal::{Preview, Recorded, Removal, RepairBlocker, Settings, Subject, Unknown};
 use truemirror_takeover::Takeover;
 use truemirror_terminal::output::counted;
 
 use super::moved_groups::MovedGroups;
 use super::rows::{Action, Row};
-use crate::survey::topics::{MirrorTopics, TopicPlan, count};
+use crate::survey::topics::{MirrorTopics, TopicPlan};
 use crate::survey::{self, MirrorClusters};
 
 const WHAT: &str = super::rows::EXISTING_TOPIC;
@@ -36,76 +35,6 @@ const WHAT: &str = super::rows::EXISTING_TOPIC;
 pub(crate) struct Existing {
     pub rows: Vec<Row>,
     pub(crate) restarts: Restarts,
-    /// The outcome for each topic, by which `check` groups them. A topic that continues, or fails
-    /// for a reason specific to it, has no entry.
-    pub(crate) outcomes: BTreeMap<Arc<str>, TopicFate>,
-}
-
-/// What would happen to an existing topic, without its name, offsets and counts. `check` shows
-/// topics with the same outcome together.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum TopicFate {
-    /// The topic differs from its source, and the policy is `fail`.
-    Differs,
-    /// `on_divergence` makes `run` remove records, as soon as nothing blocks that.
-    Removal {
-        deletes_topic: bool,
-        /// The topic has records that only the destination has.
-        has_own_records: bool,
-        blockers: Vec<RemovalBlockerKind>,
-    },
-    /// A fact about the topic could not be read.
-    Unknown,
-}
-
-/// Something that blocks a removal. Missing permissions compare equal for all resources of one
-/// type.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RemovalBlockerKind {
-    MissingPermission {
-        side: Side,
-        operations: Vec<&'static str>,
-        resource_kind: Discriminant<Resource>,
-    },
-    Other(RepairBlocker),
-}
-
-impl TopicFate {
-    /// `None` if mirroring continues, or fails for a reason other than divergence.
-    fn of(preview: &Result<Preview, Unknown>) -> Option<Self> {
-        match preview {
-            Ok(Preview::Continues(_) | Preview::Fails(_)) => None,
-            Ok(Preview::Differs(_)) => Some(Self::Differs),
-            Ok(Preview::Removes(removal)) => Some(Self::Removal {
-                deletes_topic: removal.cuts.is_empty(),
-                has_own_records: removal.amount.only_at_destination > 0,
-                blockers: removal
-                    .obstacles
-                    .iter()
-                    .map(RemovalBlockerKind::of)
-                    .collect(),
-            }),
-            Err(_) => Some(Self::Unknown),
-        }
-    }
-}
-
-impl RemovalBlockerKind {
-    fn of(blocker: &RepairBlocker) -> Self {
-        match blocker {
-            RepairBlocker::MissingPermission {
-                side,
-                operations,
-                resource,
-                ..
-            } => Self::MissingPermission {
-                side: *side,
-                operations: operations.clone(),
-                resource_kind: discriminant(resource),
-            },
-            other => Self::Other(other.clone()),
-        }
-    }
 }
 
 /// Where `run` would resume mirroring the existing topics. This determines their consumer offsets.
@@ -127,23 +56,16 @@ pub(crate) struct Restarts {
 pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -> Existing {
     let settings = Settings::of(clusters.mirror, clusters.destination.time_limit);
     let mirror = &settings.mirror;
-    let states = |name: &Arc<str>, partitions: i32| {
-        let state = |index| {
-            let key = MirrorPartition::new(mirror, name, index);
-            Some((index, clusters.states.partition(&key)?))
-        };
-        (0..partitions).filter_map(state).collect::<Vec<_>>()
-    };
-
     let existing = topics.iter().filter(|(name, topic)| {
         let TopicPlan::Keep { partitions, .. } = topic.plan else {
             return false;
         };
-        let states = states(name, partitions);
+        let keys = (0..partitions).map(|index| MirrorPartition::new(mirror, name, index));
+        let states = Vec::from_iter(keys.filter_map(|key| clusters.states.partition(&key)));
         states.is_empty()
             || states
                 .iter()
-                .any(|(_, value)| value.state != PartitionState::Mirroring)
+                .any(|value| value.state != PartitionState::Mirroring)
     });
     let existing: BTreeSet<&Arc<str>> = existing.map(|(name, _)| name).collect();
     if existing.is_empty() {
@@ -173,7 +95,6 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
 
     let mut rows = Vec::new();
     let mut restarts = Restarts::default();
-    let mut outcomes = BTreeMap::new();
     for name in existing {
         let at_source = clusters.source.listing.topics.get(name);
         let at_destination = clusters.destination.listing.topics.get(name);
@@ -181,10 +102,9 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
             continue;
         };
 
-        let partitions = count(at_destination);
-        let ids = BySide {
-            source: at_source.topic_id,
-            destination: at_destination.topic_id,
+        let topics = BySide {
+            source: at_source,
+            destination: at_destination,
         };
         let subject = Subject {
             settings: &settings,
@@ -193,20 +113,8 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
                 destination,
             },
             name,
-            topics: BySide {
-                source: at_source,
-                destination: at_destination,
-            },
-            states: &states(name, partitions),
-            common_records: &earlier.shared(name, ids, partitions),
-            source_began_at: &earlier.source_began_at(name, ids, partitions),
-            compaction: &earlier.compaction_notes(name, ids),
-            has_write_fence: earlier.has_write_fence(name),
-            restored_configs: &clusters
-                .states
-                .topic(mirror, name)
-                .unwrap_or_default()
-                .restored_configs,
+            topics,
+            recorded: &Recorded::of(&earlier, name, topics),
         };
 
         let mut preview = Box::pin(subject.preview(takeover.as_ref())).await;
@@ -218,9 +126,6 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
                 Ok(blocker) => removal.obstacles.extend(blocker),
                 Err(unknown) => preview = Err(unknown),
             }
-        }
-        if let Some(outcome) = TopicFate::of(&preview) {
-            outcomes.insert(Arc::clone(name), outcome);
         }
 
         let row = |action, message: String| clusters.row(WHAT, &**name, action).remark(message);
@@ -242,11 +147,7 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
             Err(unknown) => rows.push(row(Action::Unknown, unknown.to_string())),
         }
     }
-    Existing {
-        rows,
-        restarts,
-        outcomes,
-    }
+    Existing { rows, restarts }
 }
 
 /// Returns the approval that `run` would have to remove the topic's records. An operator can store

@@ -39,7 +39,7 @@ pub(super) async fn rows(
     }
 
     if let Some(error) = costs.unreadable {
-        rows.push(clusters.note(WHAT, Action::Continue, error.to_string()));
+        rows.push(clusters.note(WHAT, Action::Continue, error.in_one_line()));
     }
     rows
 }

@@ -1,7 +1,7 @@
 //! `truemirror plan`: lists the changes that `run` would make on the destination, without making
 //! them. Most decisions come from the `domain` functions that `run` calls too. This file repeats a
 //! few of `run`'s rules itself, and must be kept in step with them: which mirror gets a topic that
-//! several select, that a source must not be the destination, and when ACLs and quotas are synced.
+//! several select, and when ACLs and quotas are synced.
 //!
 //! Each submodule covers one kind of resource, and returns the rows for it.
 
@@ -25,15 +25,15 @@ use std::sync::Arc;
 
 use truemirror_config::Config;
 use truemirror_coordinator::{Pairing, ReadModel, Upstream};
-use truemirror_domain::topics::desired::another_source;
 use truemirror_host::boxed;
 use truemirror_inventory::Endpoint;
+use truemirror_readiness::Finding;
 
 pub use self::rows::{Action, Plan, Row};
 pub use self::text::Detail;
 use super::mirrors::{UnknownMirror, selected};
 use super::survey::topics::plan_topics;
-use super::survey::{self, Connected, MirrorClusters, SurveyError, connect};
+use super::survey::{self, MirrorClusters, connect};
 
 impl MirrorClusters<'_> {
     fn row(&self, what: &'static str, name: impl Into<String>, action: Action) -> Row {
@@ -45,13 +45,9 @@ impl MirrorClusters<'_> {
         self.row(what, "", action).remark(remark)
     }
 
-    /// A row about all objects of a kind, when they cannot be read from `cluster`.
-    fn unknown_at(&self, cluster: &Connected, what: &'static str, error: &SurveyError) -> Row {
-        self.note(
-            what,
-            Action::Unknown,
-            format!("{}: {error}", cluster.name()),
-        )
+    /// A row about all objects of a kind, when they cannot be read.
+    fn unknown(&self, what: &'static str, error: &Finding) -> Row {
+        self.note(what, Action::Unknown, error.in_one_line())
     }
 }
 
@@ -70,7 +66,7 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
         Ok(destination) => destination,
         Err(error) => {
             let row = Row::new(rows::ALL, rows::DESTINATION, "", Action::Unknown);
-            plan.rows.push(row.remark(error.found));
+            plan.rows.push(row.remark(error.text));
             return Ok(plan);
         }
     };
@@ -110,7 +106,7 @@ pub async fn plan(config: &Config, mirror: Option<&str>) -> Result<Plan, Unknown
             }
             Err(error) => {
                 let row = Row::new(&mirror.name, rows::SOURCE, "", Action::Unknown);
-                plan.rows.push(row.remark(error.found));
+                plan.rows.push(row.remark(error.text));
             }
         }
     }
@@ -125,8 +121,10 @@ async fn mirror_rows(
     clusters: &MirrorClusters<'_>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
 ) -> Vec<Row> {
-    if let Some(refused) = wrong_source_row(clusters) {
-        return vec![refused];
+    if let Some(blocker) = clusters.wrong_source() {
+        let id = clusters.source.listing.cluster_id.as_deref();
+        let row = clusters.row(rows::SOURCE, id.unwrap_or_default(), Action::Refused);
+        return vec![row.remark(blocker.in_one_line())];
     }
 
     let pairing = Box::pin(survey::topics::pairing(clusters)).await;
@@ -142,10 +140,9 @@ async fn mirror_rows(
     rows.extend(read_only::rows(clusters, &topics).await);
     rows.extend(groups::rows(clusters, &topics, existing.restarts).await);
 
-    let active = topics::count_active(&topics);
     // ACLs and quotas are synced only while a topic is being mirrored. If mirroring of all topics
     // is stopped, the clients have moved to the destination.
-    if active > 0 {
+    if topics::any_is_active(&topics) {
         rows.extend(acls::rows(clusters, pairing).await);
         if clusters.mirror.quotas.sync && pairing.is_none_or(Pairing::copies_cluster_settings) {
             rows.extend(quotas::rows(clusters, pairing).await);
@@ -154,31 +151,4 @@ async fn mirror_rows(
 
     rows.extend(users::rows(clusters).await);
     rows
-}
-
-/// Returns a row if the source is the wrong cluster: the destination itself, or not the one that is
-/// configured or that the mirror began with. The mirror does nothing then.
-pub(super) fn wrong_source_row(clusters: &MirrorClusters<'_>) -> Option<Row> {
-    let source_id = clusters.source.listing.cluster_id.as_ref()?;
-    let refused = |message: String| {
-        let row = clusters.row(rows::SOURCE, source_id.to_string(), Action::Refused);
-        Some(row.remark(message))
-    };
-
-    if clusters.destination.listing.cluster_id.as_ref() == Some(source_id) {
-        return refused(format!(
-            "{source} and {destination} are the same cluster: correct bootstrap_servers \
-             of one of them",
-            source = clusters.source.name(),
-            destination = clusters.destination.name()
-        ));
-    }
-
-    let begun = clusters
-        .states
-        .mirror(&clusters.mirror.name.as_str().into());
-    let begun_with = begun.map(|begun| begun.source_cluster_id);
-    let begun_with = begun_with.as_deref().filter(|id| !id.is_empty());
-    let configured = clusters.mirror.source.cluster_id.as_deref();
-    another_source(source_id, configured, begun_with).and_then(refused)
 }

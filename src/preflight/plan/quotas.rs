@@ -51,8 +51,7 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing
                 clusters.destination.name()
             ),
         ),
-        (Err(error), _) => vec![clusters.unknown_at(clusters.source, WHAT, &error)],
-        (_, Err(error)) => vec![clusters.unknown_at(clusters.destination, WHAT, &error)],
+        (Err(error), _) | (_, Err(error)) => vec![clusters.unknown(WHAT, &error)],
     }
 }
 
@@ -69,7 +68,7 @@ async fn in_scope(
 
     let acls_of = async |cluster: &Connected| {
         let acls = cluster.acls().await;
-        acls.map_err(|error| Box::new(clusters.unknown_at(cluster, WHAT, &error)))
+        acls.map_err(|error| Box::new(clusters.unknown(WHAT, &error)))
     };
     let Some(source) = acls_of(clusters.source).await? else {
         return Ok(quotas);

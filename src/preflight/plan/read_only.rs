@@ -1,24 +1,20 @@
 //! The part of `truemirror plan` that covers `read_only = "acl"`. It lists the ACLs that would deny
 //! Write on the mirrored topics, each with the command that removes it manually.
-//!
-//! truemirror must be a superuser to write despite these ACLs. `run` verifies that with a test ACL,
-//! which `plan` does not create.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::{AclRule, ResourceType};
 use truemirror_domain::access::authorizer::Acls;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::values::TopicValue;
-use truemirror_domain::topics::read_only::{
-    AclAction, ReadOnlyPolicy, acl_action, probe_group, rule, topic_of,
-};
-use truemirror_kafka::admin::acls::no_super_user;
+use truemirror_domain::topics::read_only::{AclAction, ReadOnlyPolicy, acl_action, rule, topic_of};
 use truemirror_kafka::cluster::tools::Tools;
+use truemirror_readiness::Finding;
 
 use super::rows::{Action, Row};
 use crate::survey::topics::MirrorTopics;
-use crate::survey::{MirrorClusters, SurveyError};
+use crate::survey::{MirrorClusters, read_only};
 
 const WHAT: &str = "read-only acl";
 
@@ -36,19 +32,17 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
         return Vec::new();
     }
 
-    let note = |action, remark: &str| vec![clusters.note(WHAT, action, remark)];
-    let rules = match clusters.destination.acls().await {
-        Ok(Some(rules)) => rules,
-        Ok(None) => {
-            let message = format!(
-                "{} has no authorizer: truemirror cannot deny Write",
-                clusters.destination.name()
-            );
-            return note(Action::Refused, &message);
-        }
-        Err(error) => {
-            return vec![clusters.unknown_at(clusters.destination, WHAT, &error)];
-        }
+    let failure = |error: Finding| {
+        let action = if error.is(Code::NotFenced) {
+            Action::Refused
+        } else {
+            Action::Unknown
+        };
+        clusters.note(WHAT, action, error.in_one_line())
+    };
+    let rules = match read_only::acls(clusters.destination).await {
+        Ok(rules) => rules,
+        Err(error) => return vec![failure(error)],
     };
 
     let mirror = clusters.mirror.name.as_str();
@@ -70,41 +64,20 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
         return rows;
     }
 
-    match proof_of_non_superuser(clusters).await {
-        Ok(None) => {
-            let acls = Acls::new(&rules);
-            for (name, topic) in unrecorded {
-                let row = if topic.has_write_fence {
-                    write_fence_row(mirror, name)
-                } else {
-                    new_row(mirror, name, &acls, tools)
-                };
-                rows.push(row);
-            }
-        }
-        Ok(Some(message)) => {
-            let message = format!(
-                "truemirror's principal is not a superuser on {} ({message}): truemirror does not \
-                 deny Write",
-                clusters.destination.name()
-            );
-            rows.extend(note(Action::Refused, &message));
-        }
-        Err(error) => {
-            rows.push(clusters.unknown_at(clusters.destination, WHAT, &error));
-        }
+    if let Err(error) = read_only::may_be_superuser(clusters.destination).await {
+        rows.push(failure(error));
+        return rows;
+    }
+
+    let acls = Acls::new(&rules);
+    for (name, topic) in unrecorded {
+        rows.push(if topic.has_write_fence {
+            write_fence_row(mirror, name)
+        } else {
+            new_row(mirror, name, &acls, tools)
+        });
     }
     rows
-}
-
-/// Evidence that truemirror's principal is not a superuser, if any can be found without a test ACL.
-async fn proof_of_non_superuser(
-    clusters: &MirrorClusters<'_>,
-) -> Result<Option<String>, SurveyError> {
-    let destination = clusters.destination;
-    let group = probe_group(rand::random());
-    let proof = no_super_user(&destination.any().await?, &group, destination.time_limit).await;
-    proof.map_err(|error| destination.refused(&error, "Describe"))
 }
 
 /// Returns the row for a topic whose Deny ACL truemirror created, according to the state topic.

@@ -2,16 +2,17 @@
 //! existing topic is unusable. The creation is only validated.
 
 use truemirror_config as config;
+use truemirror_readiness::Finding;
 
 use super::rows::{ALL, Action, Row};
 use super::topics::created;
+use crate::survey::Connected;
 use crate::survey::state::{creation, errors};
-use crate::survey::{Connected, SurveyError};
 
 const WHAT: &str = "state topic";
 
-pub(super) fn row(state: &config::State, action: Action, error: &SurveyError) -> Row {
-    Row::new(ALL, WHAT, &*state.topic, action).remark(error.to_string())
+pub(super) fn row(state: &config::State, action: Action, error: &Finding) -> Row {
+    Row::new(ALL, WHAT, &*state.topic, action).remark(error.in_one_line())
 }
 
 /// Returns the rows for creating the state topic. If it exists already, returns one row for each

@@ -8,7 +8,7 @@ use truemirror_domain::side::BySide;
 use truemirror_terminal::output::{abridged, grouped};
 
 use super::rows::{ALL, Action, Plan, Row, TOPIC};
-use crate::clauses;
+use crate::wording;
 
 /// A list of names longer than this many bytes is printed one name per line.
 const LONGEST_LIST: usize = 50;
@@ -105,7 +105,7 @@ fn entry(row: &Row, others: &[&Row]) -> String {
         let change = "override for mirroring, until a switch or failover";
         (vec!["configs for", &names], change.to_owned())
     } else {
-        below.extend(clauses::lines(&row.remark).into_iter().map(str::to_owned));
+        below.extend(wording::clauses(&row.remark).into_iter().map(str::to_owned));
         let kind = match row.what {
             _ if row.is_about_cluster() => "cluster",
             TOPIC if subjects.len() > 1 => "topics",
@@ -145,13 +145,12 @@ impl Row {
     fn merge_key(&self) -> MergeKey<'_> {
         let (subject, key) = self.subject();
         let removes_records = matches!(self.action, Action::Recreate | Action::Truncate);
-        let words = self.remark.split([' ', ':', ',']);
         let details = Details {
             subject: removes_records.then_some(subject),
             key,
             from: self.from.as_deref(),
             to: self.to.as_deref(),
-            remark: words.filter(|word| *word != subject).collect(),
+            remark: wording::words_without(subject, &self.remark),
         };
 
         MergeKey {
@@ -180,8 +179,6 @@ struct Details<'r> {
     key: &'r str,
     from: Option<&'r str>,
     to: Option<&'r str>,
-    /// The words of the remark, without the name of the topic or group, so that remarks that differ
-    /// only in that name are equal.
     remark: Vec<&'r str>,
 }
 

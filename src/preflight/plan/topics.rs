@@ -16,21 +16,14 @@ use super::rows::{Action, Row, TOPIC};
 use crate::survey::MirrorClusters;
 use crate::survey::topics::{MirrorTopics, Topic, TopicPlan};
 
-/// True if `count_active` counts at least one topic.
+/// False if mirroring of all topics is stopped, or left to the mirror in the opposite direction.
 pub(super) fn any_is_active(topics: &MirrorTopics) -> bool {
-    count_active(topics) > 0
-}
-
-/// Counts the topics, except those whose mirroring is stopped and those that this mirror currently
-/// leaves to the mirror in the opposite direction.
-pub(super) fn count_active(topics: &MirrorTopics) -> usize {
-    let stopped = |topic: &Topic| {
+    !topics.values().all(|topic| {
         matches!(
             topic.plan,
             TopicPlan::Leave(DesiredState::Stopped) | TopicPlan::StandsBy(_)
         )
-    };
-    topics.values().filter(|topic| !stopped(topic)).count()
+    })
 }
 
 /// The rows of all topics.
@@ -67,13 +60,11 @@ fn topic_rows(
     };
 
     match &topic.plan {
-        TopicPlan::Taken {
-            reason: message, ..
+        TopicPlan::Refused(error) | TopicPlan::Uncreatable(error) => {
+            single_row(Action::Refused, &error.in_one_line())
         }
-        | TopicPlan::Unfit(message) => single_row(Action::Refused, message),
         TopicPlan::StandsBy(reason) => single_row(Action::Leave, reason),
-        TopicPlan::Uncreatable(error) => single_row(Action::Refused, error),
-        TopicPlan::Unknown(error) => single_row(Action::Unknown, error),
+        TopicPlan::Unknown(error) => single_row(Action::Unknown, &error.in_one_line()),
         TopicPlan::Leave(desired) => {
             let command = match desired {
                 DesiredState::Paused => "resume",
@@ -212,6 +203,7 @@ fn holds(
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::reasons::Code;
     use truemirror_domain::topics::desired::{Policy, creation};
     use truemirror_kafka::admin::Creatable;
 
@@ -344,10 +336,11 @@ mod tests {
             tiering: Values::new(),
             concessions: Vec::new(),
             restoration: None,
-            plan: TopicPlan::Taken {
-                by: crate::survey::topics::TakenBy::OtherPrefix,
-                reason: "mirror a has it".to_owned(),
-            },
+            plan: TopicPlan::Refused(crate::survey::blocker(
+                Code::PrefixChanged,
+                "mirror a has it".to_owned(),
+                "",
+            )),
         };
         assert_eq!(shown(&topic), ["blocked topic t:  ->  (mirror a has it)"]);
         assert!(!topic.is_mirrored());

@@ -5,13 +5,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use truemirror_domain::reasons::Code;
 use truemirror_kafka::admin::AdminError;
 use truemirror_kafka::admin::quotas::describe_scram_users;
 use truemirror_kafka::cluster::tools::{Tools, quoted};
 use truemirror_kafka::network::connection::RequestError;
+use truemirror_readiness::Finding;
 
 use super::rows::{Action, Row};
-use crate::survey::{Connected, MirrorClusters, SurveyError};
+use crate::survey::{Connected, MirrorClusters, blocker};
 
 const WHAT: &str = "SCRAM user";
 
@@ -25,26 +27,25 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>) -> Vec<Row> {
         read_users(clusters.source),
         read_users(clusters.destination)
     );
-    let unknown = |cluster: &Connected, error: &SurveyError| {
-        let message = format!("not compared: {}: {error}", cluster.name());
-        vec![clusters.note(WHAT, Action::Leave, message)]
-    };
-
     match (source, destination) {
         (Ok(source), Ok(destination)) => {
             let tools = &clusters.destination.tools;
             missing_users(&clusters.mirror.name, &source, &destination, tools)
         }
-        (Err(error), _) => unknown(clusters.source, &error),
-        (_, Err(error)) => unknown(clusters.destination, &error),
+        (Err(error), _) | (_, Err(error)) => {
+            let remark = format!("not compared: {}", error.in_one_line());
+            vec![clusters.note(WHAT, Action::Leave, remark)]
+        }
     }
 }
 
-async fn read_users(connected: &Connected) -> Result<Users, SurveyError> {
+async fn read_users(connected: &Connected) -> Result<Users, Finding> {
     let users = describe_scram_users(&connected.any().await?, connected.time_limit).await;
     users.map_err(|error| match error {
         AdminError::Request(RequestError::UnsupportedVersion(_)) => {
-            SurveyError::new("it is older than Kafka 2.7 and cannot list SCRAM users", "")
+            let name = connected.name();
+            let text = format!("{name}: it is older than Kafka 2.7 and cannot list SCRAM users");
+            blocker(Code::NotChecked, text, "")
         }
         error => connected.refused(&error, "Describe"),
     })

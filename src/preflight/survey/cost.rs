@@ -20,11 +20,12 @@ use truemirror_domain::topics::cleaning::excluded_key;
 use truemirror_domain::types::BrokerId;
 use truemirror_host::boxed;
 use truemirror_kafka::records::cleaner::broker_blocker;
+use truemirror_readiness::Finding;
 use truemirror_takeover::TAKEOVER_PARTITIONS;
 use truemirror_terminal::output::{abridged, counted};
 
+use super::MirrorClusters;
 use super::empty_ranges::{self, Part, TopicRanges, number};
-use super::{MirrorClusters, SurveyError};
 
 /// Shorter times are not reported.
 const NOTABLE: Duration = Duration::from_secs(1);
@@ -65,7 +66,7 @@ pub struct Costs {
     /// `None` if it is too small to report.
     pub total: Option<TotalCost>,
     /// Set if partitions were omitted because their end offsets could not be read.
-    pub unreadable: Option<SurveyError>,
+    pub unreadable: Option<Finding>,
 }
 
 /// Estimates the cost for the parts of `topics` that remain to be mirrored. The `deleted` topics

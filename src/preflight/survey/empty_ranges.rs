@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::fill::{FillRange, Kind, Sample};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::topics::desired::tombstones_kept;
@@ -22,11 +23,12 @@ use truemirror_kafka::admin::{describe_broker_configs, effective};
 use truemirror_kafka::offsets::log_ends::EndsError;
 use truemirror_kafka::offsets::times::look_up;
 use truemirror_kafka::records::cleaner::{compaction_lag, horizon};
+use truemirror_readiness::Finding;
 use truemirror_verify::{Ends, VerifyOptions, read_ends};
 
 use super::samples::{self, Uncopied};
 use super::topics::{configs, with_tiered_copies};
-use super::{Connected, MirrorClusters, SurveyError};
+use super::{Connected, MirrorClusters, blocker};
 
 /// A topic with fewer offsets left to mirror is not sampled, because it would take about a second
 /// even if all of them were holes.
@@ -67,7 +69,7 @@ pub(super) struct TopicRanges {
 pub(super) struct MirrorRanges {
     pub(super) topics: Vec<TopicRanges>,
     /// Set if partitions were omitted because their end offsets could not be read.
-    pub(super) unreadable: Option<SurveyError>,
+    pub(super) unreadable: Option<Finding>,
     /// Topics whose holes are not counted, because no sample of their records could be read.
     pub(super) unsampled: Vec<Arc<str>>,
 }
@@ -85,7 +87,7 @@ pub(super) struct UncopiedLog {
 pub(super) struct UncopiedLogs {
     pub(super) logs: Vec<UncopiedLog>,
     /// See [`MirrorRanges::unreadable`].
-    pub(super) unreadable: Option<SurveyError>,
+    pub(super) unreadable: Option<Finding>,
 }
 
 /// Reads the start and end offsets of all partitions of `topics`. The `deleted` topics will be
@@ -359,11 +361,7 @@ async fn replicas_of_new_topics(clusters: &MirrorClusters<'_>) -> u32 {
     number(destination.listing.brokers.len()).clamp(1, 3)
 }
 
-fn unreadable(
-    clusters: &MirrorClusters<'_>,
-    sources: &EndsOf,
-    copies: &EndsOf,
-) -> Option<SurveyError> {
+fn unreadable(clusters: &MirrorClusters<'_>, sources: &EndsOf, copies: &EndsOf) -> Option<Finding> {
     let mut silent = BTreeMap::new();
     for (ends, connected) in [(copies, clusters.destination), (sources, clusters.source)] {
         for (name, result) in ends {
@@ -375,7 +373,8 @@ fn unreadable(
 
     let (name, (error, tools)) = silent.first_key_value()?;
     let message = chain(*error);
-    Some(SurveyError::new(
+    Some(blocker(
+        Code::NotChecked,
         format!(
             "cannot read the end offsets of {} partitions, such as {name}: {message}",
             silent.len()

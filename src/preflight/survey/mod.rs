@@ -7,7 +7,7 @@ pub mod cost;
 mod defaults;
 pub mod distance;
 mod empty_ranges;
-mod error;
+pub(crate) mod read_only;
 mod restoration;
 pub(crate) mod samples;
 pub(crate) mod searches;
@@ -16,6 +16,7 @@ pub(crate) mod topics;
 pub mod verdicts;
 
 use std::collections::BTreeSet;
+use std::error::Error;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -26,8 +27,10 @@ use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::authorizer::Decision;
 use truemirror_domain::access::quotas::Quotas;
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::Unread;
 use truemirror_domain::side::{BySide, Side};
+use truemirror_domain::topics::desired::another_source;
 use truemirror_domain::types::BrokerId;
 use truemirror_inventory::{ClusterReader, Endpoint, Listed, OwnPermissions};
 use truemirror_kafka::admin::AdminError;
@@ -40,11 +43,20 @@ use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, TopicMetadata, Topics};
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::{Connection, RequestError};
+use truemirror_readiness::{Finding, Severity};
 use truemirror_removal as removal;
 use truemirror_wire::error_code::ErrorCode;
 
-pub use self::error::SurveyError;
-pub(crate) use self::error::{ClusterRefusal, Remedy};
+/// A finding with which `run` would not work.
+pub(crate) fn blocker(code: Code, text: impl Into<String>, remedy: impl Into<String>) -> Finding {
+    Finding::new(Severity::Blocker, code, text, remedy)
+}
+
+/// The finding for a fact that could not be read.
+pub(crate) fn unread(cause: &(dyn Error + 'static)) -> Finding {
+    let remedy = "check again; if the error persists, see the broker's log";
+    blocker(Code::NotChecked, chain(cause).to_string(), remedy)
+}
 
 /// A cluster's metadata and a connection to each of its brokers, for checks that query all of them.
 pub struct Connected {
@@ -70,7 +82,7 @@ impl Deref for Connected {
 /// Reads the metadata of all topics and connects to every broker.
 // The future is boxed manually, because the `boxed` attribute handles only the lifetimes of
 // references, not that of `Endpoint`.
-pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, SurveyError>> {
+pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Finding>> {
     Box::pin(async move {
         let cluster = Cluster::new(ClusterOptions {
             request_timeout: endpoint.connection.connect_timeout,
@@ -78,7 +90,7 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
         });
         let cluster = cluster.map_err(|error| {
             let remedy = "correct bootstrap_servers: each entry is host:port";
-            SurveyError::new(error.to_string(), remedy)
+            blocker(Code::ClusterSilent, error.to_string(), remedy)
         })?;
 
         let time_limit = endpoint.connection.request_timeout;
@@ -86,8 +98,7 @@ pub fn connect(endpoint: Endpoint<'_>) -> BoxFuture<'_, Result<Connected, Survey
             Ok(inventory) => inventory,
             Err(error) => {
                 cluster.close().await;
-                let found = chain(&error).to_string();
-                return Err(SurveyError::new(found, "check the broker's log"));
+                return Err(unread(&error));
             }
         };
 
@@ -150,26 +161,31 @@ impl Connected {
             .collect()
     }
 
-    pub async fn any(&self) -> Result<Connection, SurveyError> {
+    pub async fn any(&self) -> Result<Connection, Finding> {
         let connection = self.cluster.any(Lane::Control).await;
-        connection.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
+        connection.map_err(|error| unread(&error))
     }
 
-    pub(crate) async fn controller(&self) -> Result<Connection, SurveyError> {
+    pub(crate) async fn controller(&self) -> Result<Connection, Finding> {
         let connection = self.cluster.controller().await;
-        connection.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
+        connection.map_err(|error| unread(&error))
     }
 
-    /// Converts a broker's error. If a permission is missing, the remedy is the command that grants
-    /// `operation` on the cluster.
-    pub(crate) fn refused(&self, error: &AdminError, operation: &str) -> SurveyError {
-        let remedy = match error.code() {
+    /// The finding for denied `operations`, with the command that grants them on `resources`.
+    pub(crate) fn denied(&self, text: String, operations: &[&str], resources: &[&str]) -> Finding {
+        let grant = self.tools.grant_denied(operations, resources);
+        blocker(Code::RightsMissing, text, grant).granted_by(&self.tools)
+    }
+
+    /// The finding for a failed request that needs `operation` on the cluster.
+    pub(crate) fn refused(&self, error: &AdminError, operation: &str) -> Finding {
+        let text = format!("{}: {}", self.name(), chain(error));
+        match error.code() {
             Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-                Remedy::grant(&self.tools, &[operation], &["--cluster"])
+                self.denied(text, &[operation], &["--cluster"])
             }
-            _ => Remedy::default(),
-        };
-        SurveyError::new(chain(error).to_string(), remedy)
+            _ => blocker(Code::NotChecked, text, self.see_log()),
+        }
     }
 
     /// True if a creation failed only because a running truemirror process has created the topic
@@ -188,14 +204,14 @@ impl Connected {
         topic.is_none_or(|topic| topic.error != ErrorCode::TOPIC_AUTHORIZATION_FAILED)
     }
 
-    /// The grant of `operations` on those of these scopes where the cluster denies one of them;
-    /// `None` if it denies none.
+    /// The finding `text`, if the cluster denies one of `operations` on one of these scopes.
     pub(crate) async fn missing_grant(
         &self,
+        text: &str,
         operations: &[Operation],
         kind: Kind,
         scopes: &[Scope],
-    ) -> Result<Option<Remedy>, Unread> {
+    ) -> Result<Option<Finding>, Unread> {
         let answers = self.permissions.on_scopes(kind, scopes).await?;
         let mut grant = Grant::new(&operation_names(operations), []);
         for (scope, authorized) in scopes.iter().cloned().zip(answers) {
@@ -205,13 +221,13 @@ impl Connected {
         }
 
         Ok((!grant.resources.is_empty()).then(|| {
-            let text = self.tools.grant_text(grant, &Guarded::everything());
-            Remedy::with_grant(&self.tools, text)
+            let remedy = self.tools.grant_text(grant, &Guarded::everything());
+            blocker(Code::RightsMissing, text, remedy).granted_by(&self.tools)
         }))
     }
 
     /// The ACLs; `None` if the cluster has no authorizer.
-    pub(crate) async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, SurveyError> {
+    pub(crate) async fn acls(&self) -> Result<Option<BTreeSet<AclRule>>, Finding> {
         match describe_acls(&self.any().await?, self.time_limit).await {
             Ok(rules) => Ok(Some(rules)),
             Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(None),
@@ -224,7 +240,7 @@ impl Connected {
     }
 
     /// The client quotas; `None` if the cluster is older than Kafka 2.6 and does not show them.
-    pub(crate) async fn quotas(&self) -> Result<Option<Quotas>, SurveyError> {
+    pub(crate) async fn quotas(&self) -> Result<Option<Quotas>, Finding> {
         match describe_quotas(&self.any().await?, self.time_limit).await {
             Ok(quotas) => Ok(Some(quotas)),
             Err(AdminError::Request(RequestError::UnsupportedVersion(_))) => Ok(None),
@@ -255,6 +271,24 @@ impl MirrorClusters<'_> {
     /// The topics of the source that the mirror selects.
     pub fn selected(&self) -> Vec<(&Arc<str>, &TopicMetadata)> {
         self.selector().selected(&self.source.listing)
+    }
+
+    /// The blocker if the source is the destination itself, or not the cluster that is configured
+    /// or that the mirror began with. The mirror does nothing then.
+    pub(crate) fn wrong_source(&self) -> Option<Finding> {
+        let id = self.source.listing.cluster_id.as_ref()?;
+        if self.destination.listing.cluster_id.as_ref() == Some(id) {
+            let (source, destination) = (self.source.name(), self.destination.name());
+            let text = format!("{source} and {destination} are the same cluster, {id}");
+            let remedy = "correct bootstrap_servers of one of them";
+            return Some(blocker(Code::OtherSourceCluster, text, remedy));
+        }
+
+        let begun = self.states.mirror(&self.mirror.name.as_str().into());
+        let begun_with = begun.map(|begun| begun.source_cluster_id);
+        let begun_with = begun_with.as_deref().filter(|id| !id.is_empty());
+        let text = another_source(id, self.mirror.source.cluster_id.as_deref(), begun_with)?;
+        Some(blocker(Code::OtherSourceCluster, text, ""))
     }
 
     /// Describes what keeps a repair from deleting or truncating a diverged topic, with the command

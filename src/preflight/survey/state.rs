@@ -7,6 +7,7 @@ use std::sync::Arc;
 use truemirror_config::{self as config, Scope};
 use truemirror_coordinator::{ReadModel, Upstream};
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::Unread;
 use truemirror_domain::state_topic::values::unfit_configs;
 use truemirror_host::boxed;
@@ -15,37 +16,29 @@ use truemirror_kafka::admin::new_topics::POLICY_ADVICE;
 use truemirror_kafka::admin::permissions::{DESCRIBE, OWN_STATE_TOPIC, READ, operation_names};
 use truemirror_kafka::admin::{Configs, describe_configs};
 use truemirror_kafka::cluster::grants::Kind;
+use truemirror_readiness::Finding;
 use truemirror_wire::error_code::ErrorCode;
 
-use super::{Connected, Remedy, SurveyError};
+use super::{Connected, blocker, unread};
 
 /// Reads the destination's state topic. Without its content the caller cannot tell for which topics
 /// mirroring is paused or stopped.
 #[boxed]
-pub async fn read(
-    state: &config::State,
-    destination: &Connected,
-) -> Result<ReadModel, SurveyError> {
+pub async fn read(state: &config::State, destination: &Connected) -> Result<ReadModel, Finding> {
     if let Ok(model) = destination.states_or_empty(&state.topic).await {
         return Ok(model);
     }
 
-    Err(SurveyError::new(
-        "cannot read the topic, so paused and stopped topics look like new topics",
-        read_remedy(state, destination).await,
-    ))
+    let text = "cannot read the topic, so paused and stopped topics look like new topics";
+    Err(unreadable(text, state, destination).await)
 }
 
-/// The remedy for a state topic that cannot be read.
-pub(crate) async fn read_remedy(state: &config::State, connected: &Connected) -> Remedy {
+/// The finding `text` about a state topic that cannot be read.
+pub(crate) async fn unreadable(text: &str, state: &config::State, cluster: &Connected) -> Finding {
     let topic = [Scope::Name(state.topic.clone())];
-    match connected
-        .missing_grant(&[READ, DESCRIBE], Kind::Topic, &topic)
-        .await
-    {
-        Ok(Some(grant)) => grant,
-        Ok(None) | Err(_) => connected.see_log().into(),
-    }
+    let denied = cluster.missing_grant(text, &[READ, DESCRIBE], Kind::Topic, &topic);
+    let denied = denied.await.ok().flatten();
+    denied.unwrap_or_else(|| blocker(Code::StatesUnread, text, cluster.see_log()))
 }
 
 /// Reads the source's state topic. The result has no content if the source has no such topic.
@@ -64,11 +57,12 @@ pub(crate) async fn errors(
     state: &config::State,
     partitions: usize,
     destination: &Connected,
-) -> (Vec<SurveyError>, Configs) {
+) -> (Vec<Finding>, Configs) {
     let name: Arc<str> = state.topic.as_str().into();
     let mut errors = Vec::new();
     if i32::try_from(partitions) != Ok(state.partitions) {
-        errors.push(SurveyError::new(
+        errors.push(blocker(
+            Code::StatesUnread,
             format!(
                 "{name} has {partitions} partitions, state.partitions is {}",
                 state.partitions
@@ -88,7 +82,8 @@ pub(crate) async fn errors(
     };
     let configs = configs.await.unwrap_or_default();
     for (key, needed, actual) in unfit_configs(|key| configs.get(key)?.value.clone()) {
-        errors.push(SurveyError::new(
+        errors.push(blocker(
+            Code::StatesUnread,
             format!("{name} has {key}={actual}, but the state topic needs {key}={needed}"),
             format!(
                 "if no other application uses the topic, run: {} --alter --entity-type topics \
@@ -105,7 +100,7 @@ pub(crate) async fn errors(
 pub(crate) async fn creation(
     state: &config::State,
     destination: &Connected,
-) -> Result<AcceptedTopic, SurveyError> {
+) -> Result<AcceptedTopic, Finding> {
     let name = state.topic.as_str();
     let brokers = destination.listing.brokers.len();
     let wanted =
@@ -120,20 +115,17 @@ pub(crate) async fn creation(
         return Ok(wanted.into());
     }
 
-    let grant = || {
-        let needed = operation_names(OWN_STATE_TOPIC);
-        Remedy::grant(&destination.tools, &needed, &["--topic", name])
-    };
-    let found = chain(&error).to_string();
-    let (found, remedy) = match error.code() {
+    let denied =
+        |text| destination.denied(text, &operation_names(OWN_STATE_TOPIC), &["--topic", name]);
+    let text = chain(&error).to_string();
+    Err(match error.code() {
         // The topic was missing from the metadata, because brokers leave out the topics that a
         // client may not describe.
-        Some(ErrorCode::TOPIC_ALREADY_EXISTS) => (
-            format!("{name} exists, but truemirror does not have Describe on it"),
-            grant(),
-        ),
+        Some(ErrorCode::TOPIC_ALREADY_EXISTS) => denied(format!(
+            "{name} exists, but truemirror does not have Describe on it"
+        )),
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-            (found, grant())
+            denied(text)
         }
         Some(ErrorCode::POLICY_VIOLATION) => {
             let remedy = format!(
@@ -141,9 +133,8 @@ pub(crate) async fn creation(
                  cleanup.policy=compact",
                 state.partitions
             );
-            (found, remedy.into())
+            blocker(Code::TopicRequestRefused, text, remedy)
         }
-        _ => (found, destination.see_log().into()),
-    };
-    Err(SurveyError::new(found, remedy))
+        _ => unread(&error),
+    })
 }

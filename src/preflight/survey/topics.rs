@@ -12,9 +12,10 @@ use truemirror_coordinator::copies::KEEP_PREFIX;
 use truemirror_coordinator::{Earlier, Pairing, ReadModel};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::planner::{Act, Plan, WaitCause};
+use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::Seen;
-use truemirror_domain::side::{BySide, Side};
-use truemirror_domain::standing::{MirrorTopicState, Standing, TopicBlocker, TopicUsage};
+use truemirror_domain::side::BySide;
+use truemirror_domain::standing::{MirrorTopicState, Standing, TopicUsage};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::cleaning::is_reserved;
 use truemirror_domain::topics::configs::{OwnValues, differences};
@@ -34,11 +35,12 @@ use truemirror_kafka::admin::{
     AdminError, Configs, Creatable, describe_configs, effective, topic_configs, with_defaults_of,
 };
 use truemirror_kafka::cluster::TopicMetadata;
+use truemirror_readiness::Finding;
 use truemirror_wire::error_code::ErrorCode;
 
 use super::defaults::destination_defaults;
 use super::restoration::{CopyConfigs, configs_of_new};
-use super::{Connected, MirrorClusters, Remedy, SurveyError};
+use super::{Connected, MirrorClusters, blocker, unread};
 
 /// The number of topics in one DescribeConfigs request.
 const DESCRIBED_AT_ONCE: usize = 100;
@@ -87,23 +89,13 @@ pub(crate) enum TopicPlan {
     Leave(DesiredState),
     /// This mirror of a pair is not replicating the topic at present, for this reason.
     StandsBy(String),
-    /// `run` would reject the topic, because another mirror or its clients are using it.
-    Taken { by: TakenBy, reason: String },
-    /// `run` would reject the topic, because the destination cannot have the same partitions.
-    Unfit(String),
+    /// `run` would reject the topic, because another mirror or its clients are using it, or because
+    /// the destination cannot have the same partitions.
+    Refused(Finding),
     /// The destination rejects the topic's creation.
-    Uncreatable(SurveyError),
+    Uncreatable(Finding),
     /// The topic cannot be described on one of the clusters.
-    Unknown(SurveyError),
-}
-
-/// What keeps a mirror from starting to mirror a topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum TakenBy {
-    /// The mirror has already created copies with a different `mirror.topics.prefix`.
-    OtherPrefix,
-    /// Another mirror replicates the topic, or has made it writable for clients.
-    OtherMirror(TopicBlocker),
+    Unknown(Finding),
 }
 
 impl Topic {
@@ -215,17 +207,18 @@ fn selected_topics(clusters: &MirrorClusters<'_>) -> (BTreeMap<Arc<str>, i32>, M
         if metadata.error.is_none() && !metadata.partitions.is_empty() {
             requested.insert(Arc::clone(name), count(metadata));
         } else {
-            let message = format!(
-                "{} reports {} for the topic",
-                clusters.source.name(),
-                metadata.error
-            );
-            let plan = TopicPlan::Unknown(SurveyError::new(message, ""));
+            let plan = topic_error(clusters.source, name, metadata);
             let partitions = 0;
             skipped.insert(Arc::clone(name), Topic::new(partitions, plan));
         }
     }
     (requested, skipped)
+}
+
+fn topic_error(cluster: &Connected, name: &str, topic: &TopicMetadata) -> TopicPlan {
+    let text = format!("{} reports {} for the topic", cluster.name(), topic.error);
+    let remedy = format!("inspect it with {}", cluster.tools.describe_topic(name));
+    TopicPlan::Unknown(blocker(Code::NotChecked, text, remedy))
 }
 
 /// The configs that the plans of a mirror's topics depend on.
@@ -334,19 +327,22 @@ impl<'p> Planner<'p> {
         let together = |first: &str, second: &str| filter.selects_together(first, second);
 
         if let Some(text) = &self.other_prefix {
-            Some(TopicPlan::Taken {
-                reason: format!("{text}; {KEEP_PREFIX}"),
-                by: TakenBy::OtherPrefix,
-            })
+            Some(TopicPlan::Refused(blocker(
+                Code::PrefixChanged,
+                text,
+                KEEP_PREFIX,
+            )))
         } else if let (Some((pairing, _)), Some(reason)) = (&self.pair, waits) {
             Some(TopicPlan::StandsBy(pairing.reason(reason, from_ref(name))))
         } else if record.desired != DesiredState::Mirroring {
             Some(TopicPlan::Leave(record.desired))
-        } else if let Standing::Refused(blocker) = usage.standing() {
-            Some(TopicPlan::Taken {
-                reason: blocker.in_words(mirror, name),
-                by: TakenBy::OtherMirror(blocker),
-            })
+        } else if let Standing::Refused(cause) = usage.standing() {
+            let text = cause.in_words(mirror, name);
+            Some(TopicPlan::Refused(blocker(
+                Code::MirroredElsewhere,
+                text,
+                "",
+            )))
         } else if copy.is_none()
             && self.pair.is_none()
             && clusters.states.defers_new_topic(mirror, name, together)
@@ -546,7 +542,7 @@ pub(crate) fn count(topic: &TopicMetadata) -> i32 {
 }
 
 /// Configs of topics, or the reason why they are unknown.
-pub(super) type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, SurveyError>>;
+pub(super) type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, Finding>>;
 
 pub(crate) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Described {
     let mut by_topic = Described::new();
@@ -554,18 +550,17 @@ pub(crate) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Descri
         let responses = async {
             let connection = connected.any().await?;
             let responses = describe_configs(&connection, chunk, connected.time_limit).await;
-            responses.map_err(|error| SurveyError::new(chain(&error).to_string(), ""))
+            responses.map_err(|error| unread(&error))
         };
         match responses.await {
             Ok(responses) => by_topic.extend(responses.into_iter().map(|(name, configs)| {
                 let configs = configs.map_err(|refusal| {
-                    let remedy = if refusal.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
-                        Remedy::grant(&connected.tools, &["DescribeConfigs"], &["--topic", &name])
+                    let text = format!("DescribeConfigs: {refusal}");
+                    if refusal.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
+                        connected.denied(text, &["DescribeConfigs"], &["--topic", &name])
                     } else {
-                        Remedy::default()
-                    };
-                    SurveyError::new(format!("DescribeConfigs: {refusal}"), remedy)
-                        .refused_by(connected.cluster.side(), Some(refusal.code))
+                        blocker(Code::NotChecked, text, connected.see_log())
+                    }
                 });
                 (name, configs)
             })),
@@ -586,11 +581,15 @@ fn described<'d, C>(
     let error = match by_topic.get(name) {
         Some(Ok(configs)) => return Ok(configs),
         Some(Err(error)) => error.clone(),
-        None => SurveyError::new("the response does not contain the topic", ""),
+        None => blocker(
+            Code::NotChecked,
+            "no response for the topic",
+            cluster.see_log(),
+        ),
     };
 
-    let found = format!("configs on {}: {}", cluster.name(), error.found);
-    Err(TopicPlan::Unknown(SurveyError { found, ..error }))
+    let text = format!("configs on {}: {}", cluster.name(), error.text);
+    Err(TopicPlan::Unknown(Finding { text, ..error }))
 }
 
 /// The plan for an existing topic; `None` if the topic does not exist.
@@ -605,16 +604,15 @@ fn existing(
     if let Some(here) = here
         && !here.error.is_none()
     {
-        let message = format!(
-            "{} reports {} for the topic",
-            clusters.destination.name(),
-            here.error
-        );
-        return Err(TopicPlan::Unknown(SurveyError::new(message, "")));
+        return Err(topic_error(clusters.destination, name, here));
     }
 
     match (next_step(partitions, here.map(count)), here) {
-        (TopicAction::Refuse { reason }, _) => Err(TopicPlan::Unfit(reason)),
+        (TopicAction::Refuse { reason }, _) => Err(TopicPlan::Refused(blocker(
+            Code::TooManyPartitions,
+            reason,
+            "",
+        ))),
         (TopicAction::Create, _) | (_, None) => Ok(None),
         (TopicAction::Grow { .. } | TopicAction::Nothing, Some(here)) => {
             let source = described(clusters.source, name, &configs.source)?;
@@ -670,13 +668,7 @@ async fn create(
     let accepted = match connected.negotiator(&connection).new_topic(&wanted).await {
         Ok(accepted) => accepted,
         Err(error) if connected.has_just_created(name, &error).await => wanted.into(),
-        Err(error) => {
-            let remedy = creation_remedy(&error, clusters, name);
-            let refusal = SurveyError::new(chain(&error).to_string(), remedy);
-            return Err(TopicPlan::Uncreatable(
-                refusal.refused_by(Side::Destination, error.code()),
-            ));
-        }
+        Err(error) => return Err(TopicPlan::Uncreatable(rejection(&error, clusters, name))),
     };
 
     let plan = TopicPlan::Create {
@@ -694,20 +686,19 @@ async fn create(
     })
 }
 
-/// The remedy if the destination rejects a topic's creation.
-fn creation_remedy(error: &AdminError, clusters: &MirrorClusters<'_>, topic: &Arc<str>) -> Remedy {
+/// The finding for a creation that the destination rejects.
+fn rejection(error: &AdminError, clusters: &MirrorClusters<'_>, topic: &Arc<str>) -> Finding {
     let destination = clusters.destination;
-    match error.code() {
+    let text = chain(error).to_string();
+
+    let remedy = match error.code() {
         // A topic that exists but was missing from the metadata is one that truemirror may not
         // describe.
         Some(
             ErrorCode::TOPIC_ALREADY_EXISTS
             | ErrorCode::TOPIC_AUTHORIZATION_FAILED
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-        ) => {
-            let operations = operation_names(COPY);
-            Remedy::grant(&destination.tools, &operations, &["--topic", topic])
-        }
+        ) => return destination.denied(text, &operation_names(COPY), &["--topic", topic]),
         Some(ErrorCode::INVALID_REPLICATION_FACTOR) => {
             "start more brokers, or set mirror.topics.replication_factor".into()
         }
@@ -715,11 +706,11 @@ fn creation_remedy(error: &AdminError, clusters: &MirrorClusters<'_>, topic: &Ar
             "{POLICY_ADVICE}, or create the topic yourself with the source's number of partitions, \
              or {}",
             clusters.mirror.topics.exclusion([topic])
-        )
-        .into(),
+        ),
         Some(ErrorCode::INVALID_TOPIC_EXCEPTION) => {
             "choose another mirror.topics.prefix, or exclude the topic".into()
         }
-        _ => destination.see_log().into(),
-    }
+        _ => destination.see_log(),
+    };
+    blocker(Code::TopicRequestRefused, text, remedy)
 }

@@ -34,6 +34,7 @@ static UNMEASURED: Measured = Measured {
     observed_at_ms: None,
     jobs: None,
     is_periodic_check: false,
+    is_for_check: false,
     has_failed_acl_sync: false,
     members: Vec::new(),
     offers: BTreeMap::new(),

@@ -26,6 +26,7 @@ pub(crate) struct Setup {
     /// The Kafka group of truemirror's processes.
     pub(crate) group: Arc<str>,
     pub(crate) state_topic: String,
+    pub(crate) names_both_clusters: bool,
     /// Whether both sites deny writes to their cluster while it is the standby; `None` if the other
     /// site has a separate configuration file.
     pub(crate) fences_standby: Option<bool>,
@@ -38,6 +39,7 @@ impl Setup {
             mirror: mirror.clone(),
             group: config.group.id.as_str().into(),
             state_topic: config.state.topic.clone(),
+            names_both_clusters: config.names_both_clusters(mirror),
             fences_standby: config.other_site.is_some().then_some(fences_standby),
         }
     }
@@ -57,6 +59,9 @@ pub struct Measured {
     /// True for the periodic check with which the coordinating process looks for new differences
     /// between the clusters. It reads all consumer groups that may differ.
     pub is_periodic_check: bool,
+    /// The caller is `truemirror check`. It judges topics before they are mirrored, and wants the
+    /// advice on the setup that `status` omits.
+    pub is_for_check: bool,
     /// The caller has just found that the ACL sync cannot work, even if no job has reported it.
     pub has_failed_acl_sync: bool,
     /// The members of the process's group, as of its last assignment.

@@ -18,7 +18,7 @@ use super::access::narrowed_acls::narrowed_acls_finding;
 use super::access::old_fences::old_fence_finding;
 use super::access::permissions::{AclSync, permission_findings};
 use super::access::privacy::exposure_findings;
-use super::access::read_fence::read_fence_findings;
+use super::access::read_fence::{read_fence_findings, setup_findings};
 use super::access::rescue_grant::rescue_grant_finding;
 use super::access::unfenced::unfenced_findings;
 use super::consumers::groups::unsynced_groups;
@@ -265,6 +265,7 @@ fn add_topic_findings(
     findings.extend(old_fence_finding(facts, moving, unchecked));
     findings.extend(unfenced_findings(facts, survey));
     findings.extend(read_fence_findings(facts, survey));
+    findings.extend(setup_findings(facts, moving));
     findings.extend(excluded_topic_findings(facts));
     findings.extend(kept_acls_finding(facts));
     if !moving.is_empty() {

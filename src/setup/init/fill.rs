@@ -95,6 +95,6 @@ fn lines_of(costs: Costs) -> Vec<String> {
     // already mentions it.
     let remedy = topics.into_iter().find_map(|cost| cost.refusal);
     lines.extend(remedy.or_else(|| faster.flatten()));
-    lines.extend(costs.unreadable.map(|error| error.found));
+    lines.extend(costs.unreadable.map(|error| error.text));
     lines
 }

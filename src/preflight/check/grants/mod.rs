@@ -9,6 +9,7 @@ mod table;
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 
 use futures::future::join_all;
 use serde::Serialize;
@@ -29,7 +30,7 @@ pub(super) use self::table::required;
 pub use self::table::{PERMISSIONS, Permission, Resource, When};
 use super::Sites;
 use super::report::{CheckReport, CheckResult, some};
-use crate::survey::{self, Connected, Remedy};
+use crate::survey::{self, Connected};
 
 /// The clusters that have responded.
 pub(super) type Reached<'c> = [(Endpoint<'c>, Connected)];
@@ -55,7 +56,7 @@ pub(super) struct Script {
     /// The principal and cluster that the script is for. In the default output, the script replaces
     /// the individual grant commands of all rows with the same grantee.
     #[serde(skip)]
-    pub(super) grantee: Option<Grantee>,
+    pub(super) grantee: Option<Arc<Grantee>>,
     /// The permissions that are known to be missing.
     #[serde(skip)]
     pub(super) missing: Permissions,
@@ -215,7 +216,7 @@ pub(super) async fn lacking(
         if observed.failure.is_some()
             && let Some(found) = note_about(&cluster, &observed)
         {
-            report.warn(CHECK, "all", found, "check again");
+            report.warn(CHECK, found, "check again");
         }
         if observed.missing.is_empty() {
             continue;
@@ -231,8 +232,8 @@ pub(super) async fn lacking(
                 "permissions for a drill, a switch or a repair are missing on {cluster}: {}",
                 some(&script.missing.in_words())
             );
-            let remedy = Remedy::with_grant(&account.tools(), "run the commands below".to_owned());
-            report.warn(CHECK, "all", found, remedy);
+            let row = report.warn(CHECK, found, "run the commands below");
+            row.brief.grantee = account.tools().grantee();
         }
         scripts.push(script);
     }
@@ -310,7 +311,7 @@ pub async fn grants(config: &Config, options: &GrantOptions) -> Grants {
             Err(error) => notes.push(format!(
                 "the commands assume that {} runs Kafka 4.0 or later with an authorizer: {}",
                 account.cluster(),
-                error.found
+                error.text
             )),
         }
     }
@@ -345,7 +346,7 @@ async fn observe(
 }
 
 /// True if ACLs control the access to this cluster, and can be set through Kafka.
-pub(super) async fn uses_acls(connected: &Connected) -> bool {
+async fn uses_acls(connected: &Connected) -> bool {
     !connected.tools.has_iam() && acl_support(connected).await == AclSupport::Acls
 }
 

@@ -560,11 +560,7 @@ fn hidden_acls(cluster: &ClusterFacts, error: &Unread) -> Finding {
 
     let tools = &cluster.tools;
     let grant = tools.grant_denied(&["Describe"], &["--cluster"]);
-    let finding = not_compared(&reason, format!("compare them manually, or {grant}"));
-    Finding {
-        grantee: tools.grantee(),
-        ..finding
-    }
+    not_compared(&reason, format!("compare them manually, or {grant}")).granted_by(tools)
 }
 
 /// Returns the cluster on which truemirror may not list the SCRAM users, if that prevents comparing

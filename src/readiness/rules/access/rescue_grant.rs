@@ -36,8 +36,6 @@ pub(crate) fn rescue_grant_finding(facts: &MirrorFacts<'_>, side: Side) -> Optio
         cluster.name()
     );
     let remedy = cluster.tools.remedy(&operations, &resource);
-    Some(Finding {
-        grantee: cluster.tools.grantee(),
-        ..Finding::new(Severity::ActionNeeded, Code::RightsMissing, text, remedy)
-    })
+    let finding = Finding::new(Severity::ActionNeeded, Code::RightsMissing, text, remedy);
+    Some(finding.granted_by(&cluster.tools))
 }

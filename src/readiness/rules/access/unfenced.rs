@@ -7,6 +7,7 @@ use truemirror_domain::access::acls::Operation;
 use truemirror_domain::access::authorizer::Decision;
 use truemirror_domain::failback::planner::NoStandby;
 use truemirror_domain::reasons::Code;
+use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::topics::write_fence::NO_FENCE;
 use truemirror_domain::topics::write_fence::{ClusterAcls, Identity, NAME_PRINCIPALS, denial};
 
@@ -32,6 +33,12 @@ enum MissingFenceCause {
 }
 
 pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Vec<Finding> {
+    if facts.measured.is_for_check
+        && let Some(blocker) = unfenceable(facts, survey)
+    {
+        return vec![blocker];
+    }
+
     let shares_policy = facts.is_local || facts.setup.fences_standby.is_some();
     let rules = facts
         .destination
@@ -63,6 +70,40 @@ pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -
         (!topics.is_empty()).then(|| finding(facts, missing, &topics))
     });
     findings.into_iter().flatten().collect()
+}
+
+/// The blocker if mirroring needs a fence that truemirror may not manage: its own, or one that a
+/// switch has left on the destination. A running process reports that as the reason why a topic
+/// does not start.
+fn unfenceable(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Option<Finding> {
+    let tools = &facts.destination.tools;
+    let lacks_alter = match &facts.destination.access {
+        Seen::Is(access) => access.lacks_alter,
+        Seen::Unknown(Unread::Blocked(_)) => !tools.has_iam(),
+        Seen::Unknown(_) | Seen::Absent => false,
+    };
+    if !facts.is_local || !lacks_alter {
+        return None;
+    }
+
+    let grant = tools.remedy(&["Alter"], &["--cluster"]);
+    let is_fenced = |topic| facts.ask_earlier(|earlier| earlier.has_write_fence(topic));
+    let (duty, remedy) = if survey.moving.iter().any(is_fenced) {
+        ("take over the write fence of a switch on", grant)
+    } else if facts.setup.mirror.policy.fence_standby {
+        (
+            "keep producers from writing to",
+            format!("{NO_FENCE}, or {grant}"),
+        )
+    } else {
+        return None;
+    };
+
+    let text = format!(
+        "Alter on the cluster is missing, so truemirror cannot {duty} {}",
+        tools.name()
+    );
+    Some(Finding::new(Severity::Blocker, Code::NotFenced, text, remedy).granted_by(tools))
 }
 
 fn missing_fence_cause(

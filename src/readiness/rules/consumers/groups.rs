@@ -87,14 +87,15 @@ pub(crate) fn compare_groups(
     comparison: &mut ClusterComparison,
     unchecked: &mut Unchecked,
 ) {
-    if comparison.topics.is_empty() || (facts.is_local && !facts.setup.mirror.groups.sync) {
+    if facts.is_local && !facts.setup.mirror.groups.sync {
         return;
     }
-    comparison.differences.extend(
-        unchecked
-            .known(CONSUMER_OFFSETS, hidden_groups(facts))
-            .flatten(),
-    );
+
+    let hidden = unchecked.known(CONSUMER_OFFSETS, hidden_groups(facts));
+    comparison.differences.extend(hidden.flatten());
+    if comparison.topics.is_empty() {
+        return;
+    }
 
     // The mirror at the other site may select other groups than this site's configuration does. So
     // after its first sync, compare only the groups for which it has recorded a difference.

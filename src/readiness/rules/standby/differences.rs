@@ -87,6 +87,10 @@ pub(crate) fn difference_findings(
             )
         };
 
+        if alike.kind == Kind::GroupsHidden && facts.is_local {
+            finding = finding.granted_by(&facts.source.tools);
+        }
+
         // The state topic holds only a limited number of differences of each kind. At that limit,
         // the list of topics may be incomplete, so the finding applies to the whole mirror.
         let noted_of_kind = noted.keys().filter(|subject| subject.kind == alike.kind);

@@ -9,8 +9,6 @@
 use std::sync::Arc;
 
 use tracing::info;
-use truemirror_coordinator::compaction_notes;
-use truemirror_domain::records::compaction::CompactionNotes;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::compaction::Compaction;
 use truemirror_domain::state_topic::notes::{Note, NoteKind};
@@ -69,11 +67,4 @@ pub(crate) async fn note_end_of_compaction(
          differences"
     );
     Ok(())
-}
-
-/// Returns the compaction notes about the topics with these IDs, from the state topics of both
-/// clusters.
-pub(crate) fn notes(context: &Context, topic: &Arc<str>, ids: BySide<TopicId>) -> CompactionNotes {
-    let here = context.states.model();
-    compaction_notes(&context.mirror, here, context.upstream.model(), topic, ids)
 }

@@ -21,7 +21,6 @@ use truemirror_removal::{Subject, rescue_starts_of};
 use truemirror_rescue::Rescue;
 use truemirror_verify::PARTITIONS_AT_ONCE;
 
-use super::repair_facts::RepairFacts;
 use super::rescue::{
     continued_early_rescue, interrupted_rescue_topic, name_rescue_topic, open_rescue,
     record_failover_offsets, rescue_error,
@@ -48,8 +47,8 @@ pub(crate) async fn rescue_early(
         source: &original,
         destination: &copy,
     };
-    let facts = RepairFacts::of(context, topic, topics);
-    let subject = facts.subject(&[], &record);
+    let recorded = context.recorded(topic, topics, &[], &record);
+    let subject = context.subject(topic, topics, &recorded);
 
     let mut pass = RescuePass::begin(context, subject, &record).await?;
     let outcome = Box::pin(pass.save_new_records(partitions)).await;

@@ -42,7 +42,6 @@ use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_removal::{ClusterGroupOffsets, Extent, GroupMoves, Subject, TopicComparison};
 use truemirror_wire::error_code::ErrorCode;
 
-use super::repair_facts::RepairFacts;
 use super::rescue::{RescueScope, save_records};
 use super::truncate::{
     TRUNCATED_REASON, check_later_steps, give_partitions_back, precheck_truncation, truncate,
@@ -202,8 +201,8 @@ async fn run_actions(
             source: &original,
             destination: &copy,
         };
-        let facts = RepairFacts::of(context, topic, topics);
-        let subject = facts.subject(&partitions, &record);
+        let recorded = context.recorded(topic, topics, &partitions, &record);
+        let subject = context.subject(topic, topics, &recorded);
 
         let outcome = match step {
             Next::Begin { .. } => Box::pin(begin(context, &subject)).await,
@@ -329,7 +328,7 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActionOutcome
 
     // One partition that still differs is enough to repair the topic.
     let mut confirmed = None;
-    for (index, value) in subject.states {
+    for (index, value) in &subject.recorded.states {
         if let Some(recorded) = divergence(value).filter(|recorded| recorded.differs_in(topic_id))
             && differs(subject, vec![*index]).await?
         {
@@ -344,7 +343,9 @@ async fn begin(context: &Context, subject: &Subject<'_>) -> Result<ActionOutcome
     // The mark stops the whole topic, so it is set only if the removal could go ahead now. The
     // standby proof and the gate are consulted again before the removal itself.
     prove_standby(context, topic).await?;
-    if let Some(repair_guard) = Box::pin(repair_guard(context, topic, subject.states)).await? {
+    if let Some(repair_guard) =
+        Box::pin(repair_guard(context, topic, &subject.recorded.states)).await?
+    {
         let recover = recover_command(&context.mirror, topic);
         return Err(RepairError::Fatal(repair_guard.words(&recover)));
     }

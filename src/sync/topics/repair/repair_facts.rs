@@ -1,70 +1,47 @@
-//! Collects what the state topics of both clusters know about a diverged topic, such as the records
-//! that both logs share from earlier mirroring. Code that removes or saves the diverged records
-//! needs this to build a `Subject`, the input for comparing both logs. No requests are sent.
+//! Builds the `Subject` of a repair, the input for comparing both logs. No requests are sent.
 
 use std::sync::Arc;
 
-use truemirror_domain::records::align::CommonRecords;
-use truemirror_domain::records::compaction::CompactionNotes;
 use truemirror_domain::side::BySide;
-use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::values::{PartitionValue, TopicValue};
 use truemirror_kafka::cluster::TopicMetadata;
-use truemirror_removal::Subject;
+use truemirror_removal::{Recorded, Subject};
 
 use crate::topics::context::Context;
-use crate::topics::describe::count;
-use crate::topics::prepare::compaction;
 
-/// Owns the facts from the state topics that a [`Subject`] borrows.
-pub(crate) struct RepairFacts<'f> {
-    context: &'f Context,
-    name: &'f Arc<str>,
-    topics: BySide<&'f TopicMetadata>,
-    /// For each partition, the records that both logs share from earlier mirroring.
-    common_records: Vec<CommonRecords>,
-    source_began_at: OffsetsByPartition,
-    compaction: CompactionNotes,
-}
-
-impl<'f> RepairFacts<'f> {
-    pub(crate) fn of(
-        context: &'f Context,
-        name: &'f Arc<str>,
-        topics: BySide<&'f TopicMetadata>,
-    ) -> Self {
-        let ids = topics.map(|topic| topic.topic_id);
-        let partitions = count(topics.destination);
-        Self {
-            context,
-            name,
-            topics,
-            common_records: context.newest_turns(name, ids, partitions),
-            source_began_at: context
-                .ask_earlier(|earlier| earlier.source_began_at(name, ids, partitions)),
-            compaction: compaction::notes(context, name, ids),
+impl Context {
+    /// What the state topics know. `states` and `record` come from the coordinator, which is ahead
+    /// of the read model. The repair has already taken over a write fence.
+    pub(super) fn recorded(
+        &self,
+        name: &Arc<str>,
+        topics: BySide<&TopicMetadata>,
+        states: &[(i32, PartitionValue)],
+        record: &TopicValue,
+    ) -> Recorded {
+        Recorded {
+            states: states.to_vec(),
+            restored_configs: record.restored_configs.clone(),
+            has_write_fence: false,
+            ..self.ask_earlier(|earlier| Recorded::of(earlier, name, topics))
         }
     }
 
-    pub(crate) fn subject(
-        &'f self,
-        states: &'f [(i32, PartitionValue)],
-        record: &'f TopicValue,
-    ) -> Subject<'f> {
+    pub(super) fn subject<'s>(
+        &'s self,
+        name: &'s Arc<str>,
+        topics: BySide<&'s TopicMetadata>,
+        recorded: &'s Recorded,
+    ) -> Subject<'s> {
         Subject {
-            settings: &self.context.settings,
+            settings: &self.settings,
             clusters: BySide {
-                source: &self.context.source,
-                destination: &self.context.destination,
+                source: &self.source,
+                destination: &self.destination,
             },
-            name: self.name,
-            topics: self.topics,
-            states,
-            common_records: &self.common_records,
-            source_began_at: &self.source_began_at,
-            compaction: &self.compaction,
-            restored_configs: &record.restored_configs,
-            has_write_fence: false,
+            name,
+            topics,
+            recorded,
         }
     }
 }

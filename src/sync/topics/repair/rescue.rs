@@ -137,7 +137,7 @@ pub(crate) async fn record_failover_offsets(
     rescue_topic: Arc<str>,
 ) -> Result<(), StepError> {
     let offsets: OffsetsByPartition = (0..)
-        .zip(subject.common_records)
+        .zip(&subject.recorded.common_records)
         .filter_map(|(partition, common)| Some((partition, common.reverse_stop()?)))
         .collect();
 

@@ -1,11 +1,19 @@
-//! Splits a long message into one line per clause, at its semicolons. Shell commands in the message
-//! are kept intact, so that they can be pasted.
+//! What the concise outputs of `check` and `plan` do with a message: they print those that differ
+//! only in their subject once, and split a long one into lines.
 
 /// Text of up to this many bytes is not split.
 const WIDTH: usize = 100;
 
-/// A long text gets a line for each of its clauses.
-pub(crate) fn lines(text: &str) -> Vec<&str> {
+/// The words of a message without the name of its `subject`, such as a topic or a server.
+pub(crate) fn words_without<'t>(subject: &str, text: &'t str) -> Vec<&'t str> {
+    let words = text
+        .split([' ', ','])
+        .map(|word| word.trim_matches(['\'', '"', ':', ';']));
+    words.filter(|word| *word != subject).collect()
+}
+
+/// A long text gets a line for each of its clauses. Shell commands stay whole.
+pub(crate) fn clauses(text: &str) -> Vec<&str> {
     if text.len() <= WIDTH {
         return text.lines().collect();
     }
