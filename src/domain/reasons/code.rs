@@ -137,6 +137,9 @@ codes! {
     StricterBrokers = "stricter-brokers",
     ProducerIdsUnproved = "producer-ids-unproved",
     NoFollower = "no-follower",
+    NoCoordinator = "no-coordinator",
+    ConfigDiffers = "config-differs",
+    ControlRecords = "control-records",
 }
 
 impl Code {

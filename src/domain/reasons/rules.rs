@@ -314,6 +314,7 @@ impl Code {
             | Self::CommitsAhead
             | Self::UnconfirmedOffsets
             | Self::NoFollower
+            | Self::ControlRecords
             | Self::ProducerIdsUnproved => Rules {
                 in_failover: InFailover::Warns,
                 ..usual
@@ -357,7 +358,13 @@ impl Code {
                 stalls_switch: true,
                 ..usual
             },
-            Self::LogDiffers | Self::SettingsDiffer | Self::InputNotMirrored => Rules {
+            Self::InputNotMirrored => Rules {
+                in_check: InCheck::FailsOnBlocker,
+                is_awaited_by_switch: true,
+                in_failover: InFailover::Warns,
+                ..usual
+            },
+            Self::LogDiffers | Self::SettingsDiffer => Rules {
                 is_awaited_by_switch: true,
                 in_failover: InFailover::Warns,
                 ..usual
@@ -407,12 +414,12 @@ impl Code {
                 in_failover: InFailover::Warns,
                 ..usual
             },
-            Self::CopyExposed | Self::NotFenced => Rules {
+            Self::CopyExposed | Self::NotFenced | Self::NoCoordinator => Rules {
                 in_check: InCheck::FailsOnBlocker,
                 is_logged: true,
                 ..usual
             },
-            Self::AclsKept | Self::AclsNarrowed => Rules {
+            Self::AclsKept | Self::AclsNarrowed | Self::ConfigDiffers => Rules {
                 in_check: InCheck::NoRow,
                 is_logged: true,
                 ..usual
