@@ -145,8 +145,10 @@ impl Row {
     fn merge_key(&self) -> MergeKey<'_> {
         let (subject, key) = self.subject();
         let removes_records = matches!(self.action, Action::Recreate | Action::Truncate);
+        // A merged entry would show the command for its first topic only.
+        let has_command = self.remark.contains("--topics");
         let details = Details {
-            subject: removes_records.then_some(subject),
+            subject: (removes_records || has_command).then_some(subject),
             key,
             from: self.from.as_deref(),
             to: self.to.as_deref(),
