@@ -79,7 +79,7 @@ pub struct SourceTopics {
 impl SourceTopics {
     /// Returns how the `noted` wipe must change, if at all.
     pub fn wipe_change(&self, noted: Option<WipeExtent>) -> Option<WipeChange> {
-        if !self.topics.iter().any(SourceTopic::is_lost) {
+        if !self.topics.iter().any(SourceTopic::is_lost) || self.is_one_recreated() {
             return noted.map(|_| WipeChange::End);
         }
 
@@ -91,6 +91,14 @@ impl SourceTopics {
                 .have_most_vanished()
                 .then(|| self.note(WipeExtent::MostTopics)),
         }
+    }
+
+    /// One recreated topic is no wipe, even if it is the only topic. Its copy is kept until an
+    /// operator decides, as that of any recreated topic is.
+    fn is_one_recreated(&self) -> bool {
+        let lost = self.topics.iter().filter(|topic| topic.is_lost());
+        lost.map(|topic| topic.presence).eq([Presence::Recreated])
+            && self.recently_vanished().next().is_none()
     }
 
     fn have_most_vanished(&self) -> bool {
@@ -241,6 +249,18 @@ mod tests {
         for (groups, expected) in cases {
             assert_eq!(new_wipe(&source(&groups)), expected, "{groups:?}");
         }
+    }
+
+    #[test]
+    fn one_recreated_topic_is_no_wipe_even_if_it_is_the_only_one() {
+        let one = source(&[(1, OLD, Recreated)]);
+        assert_eq!(new_wipe(&one), None);
+        assert_eq!(one.wipe_change(Some(AllTopics)), Some(WipeChange::End));
+
+        assert_eq!(
+            new_wipe(&source(&[(2, OLD, Recreated)])),
+            Some((AllTopics, 0))
+        );
     }
 
     #[test]
