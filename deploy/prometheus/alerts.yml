@@ -80,7 +80,7 @@ groups:
       - alert: TruemirrorNotReady
         expr: >-
           max by (job, namespace, mirror, source, destination, code)
-          (truemirror_readiness_findings{severity="obstacle", code!="conflict"}) > 0
+          (truemirror_readiness_findings{severity="obstacle", code!~"conflict|topic-paused"}) > 0
         for: 2m
         labels:
           severity: critical
@@ -93,6 +93,7 @@ groups:
       - alert: TruemirrorTaskOpen
         expr: >-
           max by (job, namespace, mirror, source, destination, code) (truemirror_readiness_findings{severity="task"}
+          or truemirror_readiness_findings{code="topic-paused"}
           or truemirror_readiness_findings{severity="wait", code=~"log-differs|not-checked|offsets-pending"}) > 0
         for: 5m
         labels:
@@ -105,13 +106,13 @@ groups:
 
       # The threshold is the time whose records a failover may lose. States above 2 (PAUSED, STOPPED, FAILED ...) are not meant to follow.
       - alert: TruemirrorLag
-        expr: truemirror_lag_seconds > 60 and truemirror_partition_state <= 2
+        expr: max by (job, namespace, mirror) (truemirror_lag_seconds > 60 and truemirror_partition_state <= 2)
         for: 5m
         labels:
           severity: warning
         annotations:
           runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorlag
-          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.topic }}-{{ $labels.partition }} of mirror {{ $labels.mirror }} is {{ $value }} s behind"
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: Mirror {{ $labels.mirror }} is up to {{ $value | humanizeDuration }} behind"
           description: >-
             A failover now would lose the records from that period. If the source is unreachable, TruemirrorSourceSilent fires too.
             Otherwise watch truemirror_lag_records. If it is falling, mirroring is catching up. If it is flat, check
@@ -127,7 +128,7 @@ groups:
           severity: warning
         annotations:
           runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrortransactionopen
-          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: A transaction has held back {{ $labels.topic }}-{{ $labels.partition }} of {{ $labels.mirror }} for {{ $value }} s"
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: A transaction has held back {{ $labels.topic }}-{{ $labels.partition }} for {{ $value | humanizeDuration }}"
           description: >-
             Records after the start of the transaction are not being mirrored, and read_committed consumers on the source are blocked too.
             "truemirror describe --mirror {{ $labels.mirror }}" shows the producer id and the command that aborts the transaction. First
@@ -173,7 +174,7 @@ groups:
           severity: critical
         annotations:
           runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorsourcesilent
-          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: The source of mirror {{ $labels.mirror }} has been unreachable for {{ $value }} s"
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: The source of mirror {{ $labels.mirror }} has been unreachable for {{ $value | humanizeDuration }}"
           description: >-
             The mirrored records are safe, and mirroring resumes automatically. Use "truemirror check" to find out whether the source is
             down or only unreachable from this host. If it stays down, follow docs/runbook/source-down.md to decide whether to fail over.
@@ -186,7 +187,7 @@ groups:
           severity: critical
         annotations:
           runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrordestinationaway
-          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance }} has been unable to reach the destination for {{ $value }} s"
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance }} has been unable to reach the destination for {{ $value | humanizeDuration }}"
           description: >-
             This process is not mirroring. Check the destination's brokers and the network by running "truemirror check" on that host.
             Mirroring resumes automatically.
@@ -198,7 +199,7 @@ groups:
           severity: critical
         annotations:
           runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirroroutsidethegroup
-          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance }} has been unable to reach its group coordinator for {{ $value }} s"
+          summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance }} has been unable to reach its group coordinator for {{ $value | humanizeDuration }}"
           description: >-
             The process cannot change any state, and other processes take over its work. If the destination is otherwise reachable, search
             the log for "cannot join the group". "truemirror check" tests the group ACL and the session timeout.

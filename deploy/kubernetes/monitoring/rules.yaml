@@ -85,7 +85,7 @@ spec:
               from {{ $labels.source }} to {{ $labels.destination }} is blocked: {{ $labels.code
               }}'
           expr: max by (job, namespace, mirror, source, destination, code) (truemirror_readiness_findings{job="truemirror",
-            severity="obstacle", code!="conflict"}) > 0
+            severity="obstacle", code!~"conflict|topic-paused"}) > 0
           for: 2m
           labels:
             severity: critical
@@ -98,8 +98,9 @@ spec:
               from {{ $labels.source }} to {{ $labels.destination }} needs attention: {{ $labels.code
               }}'
           expr: max by (job, namespace, mirror, source, destination, code) (truemirror_readiness_findings{job="truemirror",
-            severity="task"} or truemirror_readiness_findings{job="truemirror", severity="wait",
-            code=~"log-differs|not-checked|offsets-pending"}) > 0
+            severity="task"} or truemirror_readiness_findings{job="truemirror", code="topic-paused"}
+            or truemirror_readiness_findings{job="truemirror", severity="wait", code=~"log-differs|not-checked|offsets-pending"})
+            > 0
           for: 5m
           labels:
             severity: warning
@@ -111,11 +112,10 @@ spec:
               truemirror_append_errors_total and truemirror_throttle_seconds_total. If it
               is growing, run "truemirror describe", raise limits.memory, or add processes.
             runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorlag
-            summary: '{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.topic
-              }}-{{ $labels.partition }} of mirror {{ $labels.mirror }} is {{ $value }} s
-              behind'
-          expr: truemirror_lag_seconds{job="truemirror"} > 60 and truemirror_partition_state{job="truemirror"}
-            <= 2
+            summary: '{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: Mirror
+              {{ $labels.mirror }} is up to {{ $value | humanizeDuration }} behind'
+          expr: max by (job, namespace, mirror) (truemirror_lag_seconds{job="truemirror"}
+            > 60 and truemirror_partition_state{job="truemirror"} <= 2)
           for: 5m
           labels:
             severity: warning
@@ -127,8 +127,8 @@ spec:
               the transaction. First make sure that its producer is gone.
             runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrortransactionopen
             summary: '{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: A transaction
-              has held back {{ $labels.topic }}-{{ $labels.partition }} of {{ $labels.mirror
-              }} for {{ $value }} s'
+              has held back {{ $labels.topic }}-{{ $labels.partition }} for {{ $value | humanizeDuration
+              }}'
           expr: truemirror_open_transaction_seconds{job="truemirror"} > 900
           for: 1m
           labels:
@@ -171,8 +171,8 @@ spec:
               whether to fail over. "truemirror status" shows the potential loss.
             runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrorsourcesilent
             summary: '{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: The
-              source of mirror {{ $labels.mirror }} has been unreachable for {{ $value }}
-              s'
+              source of mirror {{ $labels.mirror }} has been unreachable for {{ $value | humanizeDuration
+              }}'
           expr: truemirror_source_last_contact_seconds{job="truemirror"} > 60 unless on (job,
             namespace, mirror) truemirror_source_last_contact_seconds{job="truemirror"} <=
             60 unless on (job, namespace, mirror) ( truemirror_partitions{job="truemirror",
@@ -187,7 +187,8 @@ spec:
               the network by running "truemirror check" on that host. Mirroring resumes automatically.
             runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirrordestinationaway
             summary: '{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance
-              }} has been unable to reach the destination for {{ $value }} s'
+              }} has been unable to reach the destination for {{ $value | humanizeDuration
+              }}'
           expr: truemirror_destination_last_contact_seconds{job="truemirror"} > 60
           for: 1m
           labels:
@@ -199,7 +200,8 @@ spec:
               join the group". "truemirror check" tests the group ACL and the session timeout.
             runbook: /usr/share/truemirror/docs/runbook/alerts.md#truemirroroutsidethegroup
             summary: '{{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: {{ $labels.instance
-              }} has been unable to reach its group coordinator for {{ $value }} s'
+              }} has been unable to reach its group coordinator for {{ $value | humanizeDuration
+              }}'
           expr: truemirror_group_contact_seconds{job="truemirror"} > 60
           for: 1m
           labels:

@@ -166,12 +166,12 @@ fn faults() -> Vec<(
         (
             "TruemirrorLag",
             |m| lag(m, PartitionState::Mirroring),
-            Some(("partition", "0")),
+            Some(("mirror", "m")),
         ),
         (
             "TruemirrorLag",
             |m| lag(m, PartitionState::LogTruncation),
-            Some(("topic", "t")),
+            Some(("mirror", "m")),
         ),
         (
             "TruemirrorTransactionOpen",
@@ -265,6 +265,11 @@ fn faults() -> Vec<(
             "TruemirrorTaskOpen",
             |m| finding(m, "task", "c"),
             Some(("source", "eu")),
+        ),
+        (
+            "TruemirrorTaskOpen",
+            |m| finding(m, "obstacle", "topic-paused"),
+            Some(("code", "topic-paused")),
         ),
         (
             "TruemirrorStateNotLoaded",
