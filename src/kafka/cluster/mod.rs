@@ -9,6 +9,7 @@
 mod absence;
 pub mod access_blocker;
 mod acl_commands;
+pub(crate) mod broker_proof;
 pub mod contact;
 pub(crate) mod coordinators;
 mod error;
@@ -153,7 +154,9 @@ impl Cluster {
 
         let tasks = TaskTracker::new();
         let cluster_id = Arc::new(OnceLock::new());
+        let leaders = watch::Sender::new(Arc::default());
         let pool_options = PoolOptions {
+            broker_check: Box::new(leaders.subscribe()),
             cluster_id: Arc::clone(&cluster_id),
             connection: ConnectionOptions {
                 client_id: options.client_id.as_str().into(),
@@ -169,7 +172,7 @@ impl Cluster {
             bootstrap,
             pool: Pool::new(connector, pool_options, tasks.clone()),
             cluster_id,
-            leaders: watch::Sender::new(Arc::default()),
+            leaders,
             interest: Mutex::default(),
             lower_epochs: Mutex::default(),
             finished_ranges: Mutex::default(),

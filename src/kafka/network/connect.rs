@@ -1,19 +1,24 @@
-//! Opens a TCP connection to a host. It resolves the name again on every attempt, and tries every
-//! address. The `Connect` trait lets TLS and tests supply other kinds of streams. The Kafka
-//! protocol, pooling and retries are handled by the layers above.
+//! Opens a TCP connection to a host. It resolves the name again on every attempt, and tries its
+//! addresses side by side. The `Connect` trait lets TLS and tests supply other kinds of streams.
+//! The Kafka protocol, pooling and retries are handled by the layers above.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 pub use truemirror_domain::address::{Address, BadAddress};
 
 pub use crate::network::errors::ConnectError;
+
+/// How long each address of a name is tried before the next one is tried too, as in RFC 8305.
+const HEAD_START: Duration = Duration::from_millis(250);
 
 /// A stream of bytes in both directions: TCP, TLS over TCP, or a pipe in memory.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -127,27 +132,32 @@ impl Connect for TcpConnector {
                     source: Arc::new(source),
                 })?;
 
+            let attempt = async |to| {
+                let address = format!("{host} ({to})");
+                match timeout(after, self.tcp(to, closing)).await {
+                    Ok(Ok(stream)) => Ok(stream),
+                    Ok(Err(source)) => Err(ConnectError::Tcp {
+                        address,
+                        source: Arc::new(source),
+                    }),
+                    Err(_) => Err(ConnectError::TimedOut { address, after }),
+                }
+            };
+
             let mut last_error = ConnectError::NoAddress {
                 host: Arc::clone(host),
             };
-            for to in socket_addresses {
-                let name = || format!("{host} ({to})");
-                last_error = match timeout(after, self.tcp(to, closing)).await {
-                    Ok(Ok(stream)) => {
-                        let stream: BoxStream = Box::new(stream);
-                        return Ok(stream);
-                    }
-                    Ok(Err(source)) => ConnectError::Tcp {
-                        address: name(),
-                        source: Arc::new(source),
-                    },
-                    Err(_) => ConnectError::TimedOut {
-                        address: name(),
-                        after,
-                    },
-                };
+            let mut untried = socket_addresses.into_iter();
+            let mut attempts = FuturesUnordered::new();
+            loop {
+                attempts.extend(untried.next().map(&attempt));
+                match timeout(HEAD_START, attempts.next()).await {
+                    Ok(Some(Ok(stream))) => return Ok::<BoxStream, _>(Box::new(stream)),
+                    Ok(Some(Err(error))) => last_error = error,
+                    Ok(None) => return Err(last_error),
+                    Err(_) => {}
+                }
             }
-            Err(last_error)
         })
     }
 }

@@ -267,6 +267,12 @@ pub enum ConnectError {
         /// The cluster id of the response; "none" if it has none.
         found: Arc<str>,
     },
+    /// The connection may have reached another broker of the cluster.
+    #[error(
+        "{address} does not lead to broker {id} alone: give each broker its own address in \
+         advertised.listeners, and in the proxy that forwards it"
+    )]
+    AnotherBroker { address: Address, id: BrokerId },
     /// Metadata does not name this broker.
     #[error("broker {id} is not in the cluster's metadata")]
     UnknownBroker {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use kafka_protocol::messages::MetadataRequest;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
@@ -52,7 +53,8 @@ pub enum Lane {
     State,
     /// The long poll that follows the state topic.
     StateTail,
-    /// The offsets of the applications' consumer groups.
+    /// The applications' groups and transactions. Such a connection has proved which broker it has
+    /// reached.
     Groups,
     /// Joining the group of truemirror's own processes, which waits for its other members.
     Group,
@@ -131,6 +133,12 @@ pub(crate) struct PoolOptions {
     pub(crate) backoff: Backoff,
     /// The id of the cluster, once it is known.
     pub(crate) cluster_id: Arc<OnceLock<Arc<str>>>,
+    pub(crate) broker_check: Box<dyn BrokerCheck>,
+}
+
+pub(crate) trait BrokerCheck: std::fmt::Debug + Send + Sync {
+    /// True if `connection` may be used for the broker `id`.
+    fn check(&self, connection: Connection, id: BrokerId, limit: Duration) -> BoxFuture<'_, bool>;
 }
 
 /// Asks the broker at the other end which cluster it belongs to.
@@ -279,7 +287,7 @@ impl Pool {
         if let Some(not_before) = dialing.not_before {
             sleep_until(not_before).await;
         }
-        let dialed = self.dial(address, key.lane().closing()).await;
+        let dialed = self.dial(key, address).await;
         match &dialed {
             Ok(connection) => {
                 *slot.established() = Some((address.clone(), connection.clone()));
@@ -292,12 +300,15 @@ impl Pool {
     }
 
     #[truemirror_host::boxed]
-    async fn dial(&self, address: &Address, closing: Closing) -> Result<Connection, ConnectError> {
+    async fn dial(&self, key: Key, address: &Address) -> Result<Connection, ConnectError> {
         if self.tasks.is_closed() {
             return Err(ConnectError::Closed);
         }
 
-        let stream = self.connector.connect(address, closing).await?;
+        let stream = self
+            .connector
+            .connect(address, key.lane().closing())
+            .await?;
         let limit = self.options.setup_timeout;
         let options = self.options.connection.clone();
         let secured = &self.options.secured;
@@ -306,6 +317,15 @@ impl Pool {
             .await?;
 
         self.check_cluster_id(&connection, address).await?;
+        let broker_check = &self.options.broker_check;
+        if let Key::Broker(id, PoolLane::Named(Lane::Groups)) = key
+            && !broker_check.check(connection.clone(), id, limit).await
+        {
+            connection.close();
+            let address = address.clone();
+            return Err(ConnectError::AnotherBroker { address, id });
+        }
+
         connection.notify_of_pauses(&self.throttled);
         Ok(connection)
     }

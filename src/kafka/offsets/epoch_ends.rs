@@ -14,10 +14,8 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;
 
+use crate::cluster::broker_proof::CONSUMER;
 use crate::cluster::{Cluster, Lane};
-
-/// The replica id of a consumer. The default of the message is that of a debugging tool, -2.
-const CONSUMER: i32 = -1;
 
 /// The request for one partition.
 #[derive(Debug)]

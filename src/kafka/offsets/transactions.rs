@@ -94,7 +94,7 @@ pub async fn transactional_ids(
     let request = &ListTransactionsRequest::default().with_producer_id_filters(filters);
     let brokers: Vec<BrokerId> = cluster.leaders().brokers.keys().copied().collect();
     let requests = brokers.into_iter().map(|broker| async move {
-        let connection = cluster.broker(broker, Lane::Compare).await.ok()?;
+        let connection = cluster.broker(broker, Lane::Groups).await.ok()?;
         connection.call(request, timeout).await.ok()
     });
 
@@ -285,7 +285,7 @@ async fn pending_markers_at(
     broker: BrokerId,
     timeout: Duration,
 ) -> Result<Vec<PendingMarker>, TransactionsError> {
-    let connection = cluster.broker(broker, Lane::Control).await;
+    let connection = cluster.broker(broker, Lane::Groups).await;
     let connection = connection.map_err(TransactionsError::Connect)?;
     if !lists_transactions(&connection) {
         return Ok(Vec::new());

@@ -6,4 +6,5 @@ mod long;
 mod offsets;
 mod readers_of_copies;
 mod share_groups;
+mod shared_addresses;
 mod waiting_commits;

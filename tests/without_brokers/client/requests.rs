@@ -687,6 +687,26 @@ async fn a_different_cluster_id_at_an_advertised_address_is_rejected() {
 }
 
 #[tokio::test]
+async fn an_address_that_drops_packets_does_not_keep_a_name_from_being_reached() {
+    // Linux drops the connection attempts to a listener whose queue is full.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    let full = socket.listen(0).unwrap();
+    let dark = full.local_addr().unwrap();
+    let _queued = tokio::net::TcpStream::connect(dark).await.unwrap();
+
+    let broker = scripted(&Arc::default()).await;
+    let well = broker.address;
+    let mut connector = TcpConnector::new(Duration::from_secs(3_600), None);
+    connector.resolve = Arc::new(move |_, _| Box::pin(async move { Ok(vec![dark, well]) }));
+
+    let address = "kafka.example:9092".parse().unwrap();
+    let connecting = connector.connect(&address, Closing::Graceful);
+    let connected = tokio::time::timeout(REAL_TIMEOUT, connecting).await;
+    assert!(matches!(connected, Ok(Ok(_))));
+}
+
+#[tokio::test]
 async fn the_bootstrap_name_is_resolved_again_when_all_known_brokers_are_unreachable() {
     let answer = Arc::new(Mutex::new(MetadataResponse::default()));
     let old = scripted(&answer).await;
