@@ -398,6 +398,7 @@ impl Mirror {
             PartitionAction::Begin => retention::begin(partition, cx, effects),
             PartitionAction::Copy => {
                 gaps::finish(partition, cx, effects);
+                partition.forget_missed_deletions(effects);
                 partition.consider_bulk(cx);
                 partition.on(Event::Copy, cx, effects);
             }

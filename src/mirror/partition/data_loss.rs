@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use tracing::warn;
-use truemirror_domain::partition::Cause;
+use truemirror_domain::partition::{Cause, State};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::records::align::OnGap;
 use truemirror_domain::state_topic::values::DataLoss;
@@ -143,6 +143,16 @@ impl Partition {
                 },
                 effects,
             );
+        }
+    }
+
+    /// A log that has to be mirrored from its beginning has no keys whose tombstones were missed.
+    pub(crate) fn forget_missed_deletions(&mut self, effects: &mut Effects) {
+        let is_empty = self.machine.acknowledged_end() <= self.logs.source_start.unwrap_or(0);
+        if is_empty && matches!(self.state(), State::Aligning { .. }) {
+            let mut loss = self.recorded.data_loss();
+            loss.uncertain_from = None;
+            self.record_loss(loss, effects);
         }
     }
 

@@ -11,7 +11,6 @@ use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::state_topic::values::DataLoss;
 use truemirror_domain::throughput::lag::Completeness;
 use truemirror_domain::types::TopicId;
 use truemirror_verify::PartitionHistory;
@@ -260,18 +259,6 @@ impl Partition {
             write.fill_stage.is_some_and(FillStage::needs_cleaner) && self.state().copies();
         if write.state == Some(PartitionState::Mirroring) || copies_in_bulk {
             write.adopted_end = write.history.map(|turn| turn.written_from);
-        }
-
-        // A log that has to be mirrored from its beginning has no keys whose tombstones were missed.
-        let loss = self.recorded.data_loss();
-        if write.state == Some(PartitionState::Mirroring)
-            && loss.uncertain_from.is_some()
-            && self.machine.acknowledged_end() <= self.logs.source_start.unwrap_or(0)
-        {
-            write.data_loss = Some(DataLoss {
-                uncertain_from: None,
-                ..loss
-            });
         }
 
         if let Some(last) = write.last_mirror {
