@@ -245,8 +245,10 @@ pub enum Command {
     /// keep their newer values.
     ///
     /// --topics accepts the names of topics or rescue topics. Internal topics of Kafka Streams,
-    /// Kafka Connect or a schema registry are replayed only if you list them by name. The command
-    /// deletes nothing. It needs both clusters, but not a running truemirror.
+    /// Kafka Connect or a schema registry, and the output of Kafka Streams, are replayed only if
+    /// you choose them. In a terminal, the command asks whether to replay, discard or keep each
+    /// rescue topic, and deletes those that are done. It needs both clusters, but not a running
+    /// truemirror.
     #[command(after_help = help::REPLAY_HELP)]
     Replay(ReplayArgs),
     /// Delete a mirror whose topics are all stopped

@@ -75,6 +75,12 @@ pub enum Destruction {
         expires_ms: i64,
         now_ms: i64,
     },
+    /// An operator has confirmed the deletion of a rescue topic, at a time when it had
+    /// `confirmed_records`.
+    Discard {
+        records: i64,
+        confirmed_records: i64,
+    },
     /// An operator is told to delete a topic.
     AdvisedDeletion {
         /// An upper bound of the records that only this topic has; `None` if it is unknown.
@@ -141,6 +147,11 @@ impl Destruction {
                 expires_ms,
                 now_ms,
             } => matches!(own_records, Some(0)) && now_ms >= expires_ms,
+            // Nobody has decided about records that were saved since.
+            Self::Discard {
+                records,
+                confirmed_records,
+            } => records == confirmed_records,
             // An operator will follow the advice, and nothing rescues the records first.
             Self::AdvisedDeletion { own_records } => matches!(own_records, Some(0)),
         };

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use indicatif::HumanCount;
 use truemirror_config::{Config, Mirror};
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::gate::Destruction;
 use truemirror_rescue::replay::clusters::{Clusters, ClustersError, ListedRescueTopic, Unwritable};
 use truemirror_rescue::replay::{
     ClusterTopic, Progress, Replay, ReplayError, ReplaySummary, Route,
 };
 
-use super::report::{Ending, concurrent_write_line};
+use super::report::{Ending, Row, concurrent_write_line};
 use crate::progress::{ProgressText, with_progress};
 
 /// A selected rescue topic.
@@ -20,6 +21,8 @@ pub(super) struct Job<'c> {
     pub(super) config: &'c Config,
     pub(super) mirror: &'c Mirror,
     pub(super) rescue: ListedRescueTopic,
+    /// The number of records that it had received when the command listed it.
+    pub(super) records: i64,
     /// The other rescue topics of the same topic that had not been replayed when the command
     /// started.
     pub(super) unfinished_siblings: Vec<ClusterTopic>,
@@ -67,6 +70,42 @@ impl Job<'_> {
         ending.unwrap_or_else(|error| Ending::Failed(chain(&error).to_string()))
     }
 
+    pub(super) fn row(&self, ending: Ending, outcome: ReplaySummary) -> Row {
+        let target = self.replay.as_ref().ok().map(|replay| &replay.route.target);
+        Row {
+            topic: Arc::clone(target.map_or(&self.rescue.topic, |target| &target.topic)),
+            rescue: self.rescue.place.clone(),
+            records: self.records,
+            active: target.map(|target| Arc::clone(&target.site.name)),
+            ending,
+            outcome,
+            unfinished_siblings: self.unfinished_siblings.clone(),
+            deletion: None,
+        }
+    }
+
+    /// Deletes the rescue topic, unless it has changed or a repair still needs it.
+    pub(super) async fn delete(&self) -> Result<(), String> {
+        let place = &self.rescue.place;
+        let deleting = async {
+            self.current_route().await?;
+            let discard = Destruction::Discard {
+                records: place.sum_of_ends().await?,
+                confirmed_records: self.records,
+            };
+            let clearance = discard.clearance().ok_or(JobError::RescueTopicsChanged)?;
+            Ok::<_, JobError>(place.delete(clearance).await?)
+        };
+        let deleted = Box::pin(deleting).await;
+        deleted.map_err(|error| chain(&error).to_string())
+    }
+
+    async fn current_route(&self) -> Result<Route, JobError> {
+        let clusters = Clusters::read(self.config, self.mirror).await?;
+        let clusters = clusters.ok_or(JobError::RescueTopicsChanged)?;
+        Ok(clusters.route(&self.rescue)?)
+    }
+
     async fn preview(
         &self,
         replay: &Replay,
@@ -106,9 +145,7 @@ impl Job<'_> {
     /// the other cluster active. Unless ACLs deny writes on the old one, the replay would not
     /// notice.
     async fn confirm(&self, route: &Route) -> Result<(), JobError> {
-        let clusters = Clusters::read(self.config, self.mirror).await?;
-        let clusters = clusters.ok_or(JobError::RescueTopicsChanged)?;
-        let current = clusters.route(&self.rescue)?;
+        let current = self.current_route().await?;
         if !current.target.is_same(&route.target) {
             return Err(JobError::TargetChanged(Arc::clone(&route.target.site.name)));
         }

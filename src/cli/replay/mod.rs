@@ -1,9 +1,10 @@
 //! `truemirror replay`: sends the records in rescue topics to the active cluster. Rescue topics of
 //! the same topic on the same cluster are *siblings*, and may contain the same records.
 //!
-//! This file selects the rescue topics, asks for confirmation and prints the result.
+//! This file selects the rescue topics, runs their jobs and prints the result.
 //! `truemirror_rescue::replay` reads and sends the records.
 
+mod dialogue;
 mod job;
 mod report;
 mod summary;
@@ -15,17 +16,17 @@ use std::sync::Arc;
 use clap::Args;
 use truemirror_config::{Config, Mirror};
 use truemirror_domain::names::abridged;
-use truemirror_domain::replay::choice::{Handled, SelectedBy, left_out};
+use truemirror_domain::replay::choice::{Choice, Handled, LeftOut, SelectedBy, left_out};
 use truemirror_preflight::mirrors::{UnknownMirror, selected};
 use truemirror_rescue::replay::clusters::{
     Clusters, ClustersError, ListedRescueTopic, late_offsets,
 };
 use truemirror_rescue::replay::{
-    Journal, OnWarning, ReadUpTo, Replay, ReplayError, ReplaySummary, Sibling,
+    ClusterTopic, Journal, OnWarning, ReadUpTo, Replay, ReplayError, ReplaySummary, Sibling,
 };
 use truemirror_terminal::arguments::ConfigArgs;
-use truemirror_terminal::selection::Selection;
-use truemirror_terminal::stdin::{StdinError, reads_yes, write_prompt};
+use truemirror_terminal::selection::{Selection, topic_list};
+use truemirror_terminal::stdin::StdinError;
 
 use self::job::{Job, Mode};
 use self::report::{Ending, Row};
@@ -41,12 +42,18 @@ pub struct ReplayArgs {
     /// Only this mirror of the configuration. In a pair, either name covers both directions
     #[arg(long, short, value_name = "NAME")]
     pub mirror: Option<String>,
-    #[command(flatten)]
-    pub topics: TopicArgs,
+    /// Only the rescue topics of these topics, or these rescue topics
+    ///
+    /// Names, or regular expressions for whole names, separated by commas; repeatable
+    #[arg(long, short, value_name = "LIST", value_parser = topic_list)]
+    pub topics: Vec<String>,
+    /// All rescue topics, which is the default
+    #[arg(long, conflicts_with = "topics")]
+    pub all: bool,
     /// Count the records and check the topics, but send nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Do not ask for confirmation
+    /// Do not ask, and delete no rescue topic
     #[arg(long, short)]
     pub yes: bool,
     /// Print JSON instead of text
@@ -55,6 +62,16 @@ pub struct ReplayArgs {
     /// Replay into a compacted topic even if an old value could overwrite a newer one
     #[arg(long)]
     pub risk_old_values: bool,
+}
+
+impl ReplayArgs {
+    fn selection(&self) -> Selection {
+        let topics = TopicArgs {
+            topics: self.topics.clone(),
+            all: self.topics.is_empty(),
+        };
+        topics.selection()
+    }
 }
 
 /// Why `replay` has no result.
@@ -80,7 +97,7 @@ pub(crate) enum ReplayCommandError {
     Replay(#[from] ReplayError),
     #[error(transparent)]
     Prompt(#[from] StdinError),
-    #[error("nothing was sent")]
+    #[error("nothing was sent or deleted")]
     Declined,
     #[error("cannot write the result")]
     Output(#[source] io::Error),
@@ -98,37 +115,22 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
         return Err(ReplayCommandError::NoConsent);
     }
 
-    let mut jobs = find_jobs(config, args).await?;
+    let jobs = find_jobs(config, args, &args.selection()).await?;
     if jobs.is_empty() && !args.json {
         refuse_late_records(config, args).await?;
     }
 
     let mut confirmed_warnings = Vec::new();
-    if needs_consent && jobs.iter().any(|job| job.replay.is_ok()) {
-        let rows = run_jobs(&jobs, Mode::Preview).await;
-        confirmed_warnings = report::warnings(&rows);
-        let preview = report::text(&rows, &[]);
-        write_prompt(&format!("{preview}\nType yes to send the records: "))?;
-        if !reads_yes().await {
-            return Err(ReplayCommandError::Declined);
-        }
-
-        // The active cluster may have changed while the prompt was open. A rescue topic that has
-        // appeared since then was not confirmed, so it is skipped.
-        let shown = std::mem::replace(&mut jobs, find_jobs(config, args).await?);
-        jobs.retain(|job| {
-            shown
-                .iter()
-                .any(|old| old.rescue.place.is_same(&job.rescue.place))
-        });
-    }
-
-    let mode = if args.dry_run {
-        Mode::Preview
+    let rows = if args.dry_run {
+        run_jobs(&jobs, Mode::Preview).await
+    } else if args.yes || jobs.is_empty() {
+        run_jobs(&jobs, Mode::Send).await
     } else {
-        Mode::Send
+        let previews = run_jobs(&jobs, Mode::Preview).await;
+        confirmed_warnings = report::warnings(&previews);
+        let choices = dialogue::ask(&previews).await?;
+        Box::pin(carry_out(config, args, &jobs, &choices)).await?
     };
-    let rows = run_jobs(&jobs, mode).await;
 
     let text = if args.json {
         report::json(&rows)
@@ -144,12 +146,57 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
     Ok(summary)
 }
 
+/// Replays and discards the `shown` rescue topics as the operator has chosen, and deletes those
+/// that are done.
+async fn carry_out(
+    config: &Config,
+    args: &ReplayArgs,
+    shown: &[Job<'_>],
+    choices: &[Choice],
+) -> Result<Vec<Row>, ReplayCommandError> {
+    let chosen = |wanted| {
+        let jobs = shown.iter().zip(choices);
+        Vec::from_iter(
+            jobs.filter(|(_, choice)| **choice == wanted)
+                .map(|(job, _)| job),
+        )
+    };
+    let (replayed, discarded) = (chosen(Choice::Replay), chosen(Choice::Discard));
+    let is_among = |jobs: &[&Job<'_>], place: &ClusterTopic| {
+        jobs.iter().any(|job| job.rescue.place.is_same(place))
+    };
+
+    // The active cluster may have changed while the prompt was open, so the jobs are planned again.
+    let names = replayed
+        .iter()
+        .map(|job| job.rescue.place.topic.to_string());
+    let mut jobs = find_jobs(config, args, &Selection::of(&Vec::from_iter(names))).await?;
+    jobs.retain(|job| is_among(&replayed, &job.rescue.place));
+
+    let mut rows = run_jobs(&jobs, Mode::Send).await;
+    for (job, row) in jobs.iter().zip(&mut rows) {
+        row.unfinished_siblings
+            .retain(|sibling| !is_among(&discarded, sibling));
+        if row.is_needless() {
+            row.deletion = Some(job.delete().await);
+        }
+    }
+
+    for job in discarded {
+        rows.push(Row {
+            deletion: Some(job.delete().await),
+            ..job.row(Ending::Discarded, ReplaySummary::default())
+        });
+    }
+    Ok(rows)
+}
+
 /// Fails if producers wrote to the old cluster after mirroring was stopped, and those records are
 /// not in a rescue topic yet. Exit code 0 would imply that the active cluster has all records of
 /// the selected topics.
 async fn refuse_late_records(config: &Config, args: &ReplayArgs) -> Result<(), ReplayCommandError> {
     const NAMED_PARTITIONS: usize = 20;
-    let selection = args.topics.selection();
+    let selection = args.selection();
 
     for mirror in mirrors(config, args.mirror.as_deref())? {
         let mut by_topic = late_offsets(config, mirror).await?;
@@ -179,16 +226,16 @@ fn mirrors<'c>(config: &'c Config, name: Option<&str>) -> Result<Vec<&'c Mirror>
 async fn find_jobs<'c>(
     config: &'c Config,
     args: &ReplayArgs,
+    selection: &Selection,
 ) -> Result<Vec<Job<'c>>, ReplayCommandError> {
-    let selection = args.topics.selection();
     let mut jobs = Vec::new();
     for mirror in mirrors(config, args.mirror.as_deref())? {
         if let Some(clusters) = Clusters::read(config, mirror).await? {
-            add_jobs(&mut jobs, &clusters, &selection, config, args).await?;
+            add_jobs(&mut jobs, &clusters, selection, config, args).await?;
         }
     }
 
-    for name in selection.names {
+    for name in selection.names.iter().cloned() {
         if !jobs
             .iter()
             .any(|job| job.rescue.topic == name || job.rescue.place.topic == name)
@@ -228,14 +275,16 @@ async fn add_jobs<'c>(
             let is_only_one = !rescue_topics
                 .iter()
                 .any(|other| are_of_same_topic(rescue, other));
+            let records = rescue.place.sum_of_ends().await?;
             states.push((
                 rescue,
-                handled(rescue, is_only_one, clusters, &journal).await?,
+                handled(rescue, records, is_only_one, clusters, &journal),
+                records,
             ));
         }
     }
 
-    for &(rescue, handled) in &states {
+    for &(rescue, handled, records) in &states {
         let place = &rescue.place;
         let Some(selected_by) = selected_by(selection, rescue) else {
             continue;
@@ -246,9 +295,9 @@ async fn add_jobs<'c>(
 
         let mut siblings = Vec::new();
         let mut unfinished_siblings = Vec::new();
-        for (other, state) in states
+        for (other, state, _) in states
             .iter()
-            .filter(|(other, _)| are_siblings(rescue, other, clusters))
+            .filter(|(other, ..)| are_siblings(rescue, other, clusters))
         {
             let replays_it =
                 |job: &Job<'_>| job.replay.is_ok() && job.rescue.place.is_same(&other.place);
@@ -262,11 +311,19 @@ async fn add_jobs<'c>(
             }
         }
 
-        let route = match left_out(&rescue.topic, selected_by, handled) {
-            Some(cause) => Err(Ending::LeftOut(cause)),
-            None => clusters
-                .route(rescue)
-                .map_err(|cause| Ending::Failed(cause.to_string())),
+        let route = match (
+            left_out(&rescue.topic, selected_by, handled),
+            clusters.route(rescue),
+        ) {
+            (Some(cause), _) => Err(Ending::LeftOut(cause)),
+            (None, Err(cause)) => Err(Ending::Failed(cause.to_string())),
+            (None, Ok(route))
+                if selected_by == SelectedBy::Pattern
+                    && clusters.is_streams_output(&route).await =>
+            {
+                Err(Ending::LeftOut(LeftOut::StreamsOutput))
+            }
+            (None, Ok(route)) => Ok(route),
         };
         let replay = route.map(|route| Replay {
             rescue: place.clone(),
@@ -285,6 +342,7 @@ async fn add_jobs<'c>(
             config,
             mirror: clusters.mirror,
             rescue: rescue.clone(),
+            records,
             unfinished_siblings,
             replay,
         });
@@ -292,32 +350,30 @@ async fn add_jobs<'c>(
     Ok(())
 }
 
-async fn handled(
+fn handled(
     rescue: &ListedRescueTopic,
+    records: i64,
     is_only_one: bool,
     clusters: &Clusters<'_>,
     journal: &Journal,
-) -> Result<Handled, ReplayError> {
+) -> Handled {
     let place = &rescue.place;
-    let sum_of_ends = place.sum_of_ends().await?;
-    Ok(
-        if journal.is_complete(&place.topic, place.topic_id, sum_of_ends) {
-            Handled::Replayed
-        } else if clusters
-            .early_rescue(rescue)
-            .is_some_and(|early| early.is_redundant())
-        {
-            Handled::Redundant
-        } else if clusters.has_old_records(rescue) {
-            Handled::OldRecords { is_only_one }
-        } else if clusters.is_acknowledged(rescue) {
-            Handled::Acknowledged
-        } else if journal.has_lost_progress(place, clusters.journal_id(rescue.side.other())) {
-            Handled::Unknown
-        } else {
-            Handled::NotYet
-        },
-    )
+    if journal.is_complete(&place.topic, place.topic_id, records) {
+        Handled::Replayed
+    } else if clusters
+        .early_rescue(rescue)
+        .is_some_and(|early| early.is_redundant())
+    {
+        Handled::Redundant
+    } else if clusters.has_old_records(rescue) {
+        Handled::OldRecords { is_only_one }
+    } else if clusters.is_acknowledged(rescue) {
+        Handled::Acknowledged
+    } else if journal.has_lost_progress(place, clusters.journal_id(rescue.side.other())) {
+        Handled::Unknown
+    } else {
+        Handled::NotYet
+    }
 }
 
 fn selected_by(selection: &Selection, rescue: &ListedRescueTopic) -> Option<SelectedBy> {
@@ -372,15 +428,7 @@ async fn run_jobs(jobs: &[Job<'_>], mode: Mode) -> Vec<Row> {
         if matches!(ending, Ending::Failed(_)) {
             failed_topics.insert(topic);
         }
-        let target = job.replay.as_ref().ok().map(|replay| &replay.route.target);
-        rows.push(Row {
-            topic: Arc::clone(target.map_or(topic, |target| &target.topic)),
-            rescue: job.rescue.place.clone(),
-            active: target.map(|target| Arc::clone(&target.site.name)),
-            ending,
-            outcome,
-            unfinished_siblings: job.unfinished_siblings.clone(),
-        });
+        rows.push(job.row(ending, outcome));
     }
 
     let replayed = rows.iter().filter(|row| row.ending == Ending::Replayed);

@@ -30,6 +30,7 @@ const REVIEW_HEADING: &str = "These rescue topics may have the only copy of a sk
 pub(super) enum Ending {
     WouldReplay,
     Replayed,
+    Discarded,
     LeftOut(LeftOut),
     Failed(String),
 }
@@ -39,6 +40,7 @@ pub(super) enum Ending {
 pub(super) struct Row {
     pub(super) topic: Arc<str>,
     pub(super) rescue: ClusterTopic,
+    pub(super) records: i64,
     /// The name of the cluster that gets the records.
     pub(super) active: Option<Arc<str>>,
     pub(super) ending: Ending,
@@ -46,6 +48,8 @@ pub(super) struct Row {
     /// The other rescue topics of the same topic that have not been replayed yet. Their replays
     /// need this one to detect records that were saved in both.
     pub(super) unfinished_siblings: Vec<ClusterTopic>,
+    /// The result of deleting the rescue topic, if the command has tried that.
+    pub(super) deletion: Option<Result<(), String>>,
 }
 
 impl Row {
@@ -64,7 +68,18 @@ impl Row {
         self.ending == Ending::Replayed && outcome.done_before == 0 && outcome.superseded == 0
     }
 
+    /// True if both clusters have every record of the rescue topic, and nothing else needs it.
+    pub(super) fn is_needless(&self) -> bool {
+        self.is_known_to_be_sent_whole()
+            && self.outcome.missing_receipt.is_none()
+            && self.unfinished_siblings.is_empty()
+    }
+
     fn delete_command(&self) -> Option<String> {
+        if self.deletion == Some(Ok(())) {
+            return None;
+        }
+
         // Do not advise the deletion while an unreplayed rescue topic of the same topic needs this
         // one to recognize repeated records.
         let is_needless = self.is_done() && self.unfinished_siblings.is_empty();
@@ -140,6 +155,13 @@ impl Row {
         warnings
     }
 
+    pub(super) fn text(&self) -> String {
+        let ClusterTopic { topic, site, .. } = &self.rescue;
+        let records = counted(self.records.unsigned_abs(), "record");
+        let lines = self.lines().join("\n  ");
+        format!("{topic} on {}, {records}\n  {lines}\n", site.name)
+    }
+
     fn lines(&self) -> Vec<String> {
         let outcome = &self.outcome;
         let mut lines = Vec::new();
@@ -158,7 +180,7 @@ impl Row {
             Ending::WouldReplay => lines.push(format!("would send {sent}")),
             Ending::Replayed => lines.push(format!("sent {sent}")),
             Ending::Failed(_) if outcome.sent > 0 => lines.push(format!("sent {sent}")),
-            Ending::Failed(_) | Ending::LeftOut(_) => {}
+            Ending::Failed(_) | Ending::LeftOut(_) | Ending::Discarded => {}
         }
 
         let kept_keys = format!(
@@ -189,13 +211,17 @@ impl Row {
             Ending::LeftOut(cause @ (LeftOut::Replayed | LeftOut::Redundant)) => {
                 lines.push(cause.to_string())
             }
-            Ending::LeftOut(cause) => lines.push(format!(
-                "skipped: {cause}\n  to replay it anyway, run: truemirror replay --topics {}",
-                self.rescue.topic
-            )),
+            Ending::LeftOut(cause) => lines.push(format!("skipped: {cause}")),
             Ending::Failed(cause) => lines.push(format!("FAILED: {cause}")),
-            Ending::WouldReplay | Ending::Replayed => {}
+            Ending::WouldReplay if outcome.is_produced_again => {
+                lines.push("an application has probably produced them again".to_owned());
+            }
+            Ending::WouldReplay | Ending::Replayed | Ending::Discarded => {}
         }
+        lines.extend(self.deletion.iter().map(|deletion| match deletion {
+            Ok(()) => "deleted".to_owned(),
+            Err(cause) => format!("FAILED: {cause}"),
+        }));
 
         if self.is_done() {
             lines.extend(self.unfinished_siblings.iter().map(|sibling| {
@@ -217,12 +243,20 @@ pub(super) fn concurrent_write_line(raced: &ConcurrentlyWrittenKey) -> String {
     )
 }
 
-pub(super) fn warnings(rows: &[Row]) -> Vec<String> {
-    let mut warnings: Vec<String> = rows.iter().flat_map(Row::warnings).collect();
+pub(super) fn warnings<'r>(rows: impl IntoIterator<Item = &'r Row>) -> Vec<String> {
+    let rows = Vec::from_iter(rows);
+    let mut warnings: Vec<String> = rows.iter().flat_map(|row| row.warnings()).collect();
     if rows.iter().any(|row| row.outcome.sent > 0) {
         warnings.push(DUPLICATES.to_owned());
     }
     warnings
+}
+
+pub(super) fn warning_text(warnings: &[String]) -> String {
+    if warnings.is_empty() {
+        return String::new();
+    }
+    format!("\nWARNING: {}\n", warnings.join("\nWARNING: "))
 }
 
 pub(super) fn exit_code(rows: &[Row]) -> u8 {
@@ -230,7 +264,7 @@ pub(super) fn exit_code(rows: &[Row]) -> u8 {
         matches!(
             row.ending,
             Ending::Failed(_) | Ending::LeftOut(LeftOut::ProgressLost)
-        )
+        ) || matches!(row.deletion, Some(Err(_)))
     }) {
         exit::FAILED
     } else if rows.iter().any(|row| !row.outcome.raced_keys.is_empty()) {
@@ -247,20 +281,15 @@ pub(super) fn text(rows: &[Row], confirmed: &[String]) -> String {
         return "There are no rescue topics to replay.\n".to_owned();
     }
 
-    // A write to a string cannot fail.
-    let mut text = String::new();
-    for row in rows {
-        writeln!(text, "{} on {}", row.rescue.topic, row.rescue.site.name).ok();
-        for line in row.lines() {
-            writeln!(text, "  {line}").ok();
-        }
+    let mut text: String = rows.iter().map(Row::text).collect();
+    let is_skipped = |row: &Row| matches!(row.ending, Ending::LeftOut(_)) && !row.is_done();
+    if rows.iter().any(is_skipped) {
+        text += "\nTo decide on the skipped rescue topics, run in a terminal: truemirror replay\n";
     }
 
     let mut warnings = warnings(rows);
     warnings.retain(|warning| !confirmed.contains(warning));
-    if !warnings.is_empty() {
-        writeln!(text, "\nWARNING: {}", warnings.join("\nWARNING: ")).ok();
-    }
+    text += &warning_text(&warnings);
 
     let (whole, doubtful): (Vec<_>, Vec<_>) =
         rows.iter().partition(|row| row.is_known_to_be_sent_whole());
@@ -296,6 +325,7 @@ pub(super) fn json(rows: &[Row]) -> String {
     let rescue_topics = rows.iter().map(|row| {
         let (result, reason) = match &row.ending {
             Ending::WouldReplay => ("would-replay", None),
+            Ending::Discarded => ("discarded", None),
             Ending::Replayed | Ending::LeftOut(LeftOut::Replayed) => ("replayed", None),
             Ending::LeftOut(cause) => ("left-out", Some(cause.to_string())),
             Ending::Failed(cause) => ("failed", Some(cause.clone())),

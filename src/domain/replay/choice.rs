@@ -45,6 +45,40 @@ pub enum LeftOut {
     ProgressLost,
     OldRecords,
     Internal(Application),
+    /// Only Kafka Streams applications write to the topic.
+    StreamsOutput,
+}
+
+/// What becomes of a rescue topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Choice {
+    Replay,
+    Discard,
+    Keep,
+}
+
+impl Choice {
+    pub const ALL: [Self; 3] = [Self::Replay, Self::Discard, Self::Keep];
+
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Replay => "replay",
+            Self::Discard => "discard",
+            Self::Keep => "keep",
+        }
+    }
+}
+
+impl LeftOut {
+    /// Proposes to discard only records that the active cluster has, or computes again.
+    pub const fn proposal(self) -> Choice {
+        match self {
+            Self::Redundant | Self::StreamsOutput | Self::Internal(Application::Streams) => {
+                Choice::Discard
+            }
+            _ => Choice::Keep,
+        }
+    }
 }
 
 impl fmt::Display for LeftOut {
@@ -63,6 +97,11 @@ impl fmt::Display for LeftOut {
             ),
             Self::OldRecords => formatter.write_str(
                 "these are the records of an earlier topic of this name, which was deleted",
+            ),
+            Self::StreamsOutput => write!(
+                formatter,
+                "only Kafka Streams writes to the topic, and {}",
+                harm(Application::Streams)
             ),
             Self::Internal(application) => write!(
                 formatter,

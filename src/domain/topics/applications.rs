@@ -37,6 +37,13 @@ pub fn application_of(topic: &str) -> Option<Application> {
     is_of_registry(&lowercase).then_some(Application::SchemaRegistry)
 }
 
+/// The IDs of the Kafka Streams applications to which an internal topic can belong, the longest
+/// first. An application's ID is also that of its group.
+pub fn application_ids(topic: &str) -> impl Iterator<Item = &str> {
+    let dashes = topic.rmatch_indices('-');
+    dashes.filter_map(|(at, _)| topic.get(..at))
+}
+
 /// Applies the rule by which `kafka-streams-application-reset.sh` recognizes internal topics.
 fn is_of_streams(topic: &str) -> bool {
     const ENDINGS: [&str; 4] = [

@@ -101,17 +101,6 @@ const fn not_asked<K: Ord, V>() -> BySide<Readings<K, V>> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RescuedRecords {
     pub(crate) count: i64,
-    pub(crate) replay: ReplayState,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReplayState {
-    Complete,
-    /// No journal that could be read shows a completed replay.
-    Open,
-    /// A replay was started, but the journal with its progress no longer exists.
-    ProgressLost,
-    /// The active cluster already has most of a sample of the records, so an application has
-    /// probably produced them again.
-    ProducedAgain,
+    /// A journal that could be read shows a completed replay.
+    pub(crate) is_replayed: bool,
 }

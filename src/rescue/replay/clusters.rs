@@ -15,11 +15,14 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::commands::Scope;
 use truemirror_domain::state_topic::early_rescue::EarlyRescue;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
+use truemirror_domain::topics::applications::{Application, application_of};
 use truemirror_domain::topics::desired::another_source;
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, rescue_time, rescued_topic};
-use truemirror_domain::types::TopicId;
+use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_host::wall_clock_ms;
 use truemirror_inventory::{Endpoint, Listed};
 use truemirror_kafka::cluster::{Cluster, Topics};
+use truemirror_kafka::offsets::transactions::{producers, recent_producers};
 
 use super::place::{ClusterTopic, NamedCluster, Route};
 
@@ -289,6 +292,30 @@ impl<'c> Clusters<'c> {
             standby_topic: self.name_at(side.other(), &rescue.topic).into(),
             rescue_topics: self.rescue_topics_of(&rescue.topic),
         })
+    }
+
+    /// True if every recent producer of the active topic also writes to an internal topic of Kafka
+    /// Streams. False if that is unknown.
+    pub async fn is_streams_output(&self, Route { target, .. }: &Route) -> bool {
+        const RECENT_MS: i64 = 86_400_000;
+
+        let cluster = &target.site.cluster;
+        let is_internal = |topic: &str| application_of(topic) == Some(Application::Streams);
+        let mut partitions = Vec::new();
+        for (topic, listed) in &cluster.leaders().topics {
+            if *topic == target.topic
+                || (is_internal(topic) && self.mirror.topics.filter.matches(topic))
+            {
+                let indexes = listed.partitions.keys();
+                partitions.extend(indexes.map(|index| TopicPartition::of(topic, *index)));
+            }
+        }
+
+        let states = producers(cluster, &partitions, cluster.options().request_timeout).await;
+        let since_ms = wall_clock_ms().saturating_sub(RECENT_MS);
+        let mut writers = recent_producers(states.unwrap_or_default(), since_ms);
+        writers.retain(|_, producer| producer.topics.contains(&target.topic));
+        !writers.is_empty() && writers.values().all(|producer| producer.topics.len() > 1)
     }
 
     /// Returns the rescue topics of a topic on both clusters. Even without a pair, the source can

@@ -58,6 +58,8 @@ pub enum ReplayError {
     NotCopied { standby: Arc<str> },
     #[error("cannot create the replay journal topic ({GRANTS})")]
     NoJournal(#[source] Box<AdminError>),
+    #[error("cannot delete the rescue topic ({GRANTS})")]
+    NotDeleted(#[source] Box<AdminError>),
     #[error(
         "offset {offset} of {partition} is not a replay journal entry, so the progress is unknown; \
          only truemirror may write to this topic"

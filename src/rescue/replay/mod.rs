@@ -39,7 +39,6 @@ use self::place::Bounds;
 pub use self::place::{ClusterTopic, NamedCluster, Route};
 use self::receipt::Receipt;
 pub use self::report::{ConcurrentlyWrittenKey, Progress, ReplaySummary, RescuePosition};
-pub use self::samples::are_produced_again;
 use self::sender::{Sender, Session};
 use self::target::TargetConfigs;
 
@@ -275,7 +274,8 @@ impl Replay {
             target::check_retention(target, retention, oldest_ms)?;
         }
         outcome.gets_first_markers = !samples::has_markers(target).await?;
-        outcome.is_produced_again = are_produced_again(&self.rescue, target, journal).await?;
+        outcome.is_produced_again =
+            samples::are_produced_again(&self.rescue, target, journal).await?;
 
         let Some(tombstones_kept) = configs.tombstones_kept else {
             return Ok(survey);
@@ -292,6 +292,14 @@ impl Replay {
         if survey.partitions.iter().any(|partition| partition.has_work) {
             sleep_until(quiet_at).await;
             warnings.extend(self.topic_warnings(&active_before).await?);
+        }
+
+        // Producers need not stop for a replay that sends nothing.
+        if warnings.contains(&ReplayWarning::ProducersWrite) {
+            let mut counts = ReplaySummary::default();
+            self.replay_partitions(&survey, journal, None, &mut counts, &Progress::default())
+                .await?;
+            warnings.retain(|warning| counts.sent > 0 || *warning != ReplayWarning::ProducersWrite);
         }
 
         let warnings = Vec::from_iter(warnings);

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use truemirror_domain::gate::Clearance;
 use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::admin::delete_topic;
 use truemirror_kafka::admin::replication::replication_factor_of;
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
@@ -127,6 +129,15 @@ impl ClusterTopic {
     pub async fn sum_of_ends(&self) -> Result<i64, ReplayError> {
         let bounds = self.all_bounds().await?;
         Ok(bounds.iter().map(|bounds| bounds.end).sum())
+    }
+
+    /// Deletes the topic by its ID, so that no later topic of the same name is hit.
+    pub async fn delete(&self, _: Clearance) -> Result<(), ReplayError> {
+        let cluster = &self.site.cluster;
+        let controller = cluster.controller().await?;
+        let timeout = cluster.options().request_timeout;
+        let deleted = delete_topic(&controller, &self.topic, self.topic_id, timeout).await;
+        deleted.map_err(|error| ReplayError::NotDeleted(Box::new(error)))
     }
 
     /// The bounds of all partitions, in their order.

@@ -53,7 +53,7 @@ pub(super) async fn has_markers(target: &ClusterTopic) -> Result<bool, ReplayErr
 /// so the search starts there. Output that differs from run to run is not recognised. Once a replay
 /// has begun the result is always false, because replayed records would look the same.
 #[boxed]
-pub async fn are_produced_again(
+pub(super) async fn are_produced_again(
     rescue: &ClusterTopic,
     active: &ClusterTopic,
     journal: &Journal,

@@ -195,11 +195,11 @@ async fn replaying_rescued_records_works_with_the_documented_acls_and_clears_the
     arrives(active, standby, &topics).await;
 
     let status = text(&operate(&mut daemon, &["status"]).await.stdout);
-    let advice = format!("truemirror replay --mirror test --topics {topic}\n");
-    assert!(status.contains(&advice), "{status}");
-    assert_eq!(status.matches("truemirror replay").count(), 2, "{status}");
-    assert!(status.contains("for an ordinary topic"), "{status}");
-    assert!(status.contains("do not replay them"), "{status}");
+    assert!(
+        status.contains("truemirror replay --mirror test\n"),
+        "{status}"
+    );
+    assert_eq!(status.matches("truemirror replay").count(), 1, "{status}");
 
     let (code, printed) = offline("replay", &file, &["--all"]).await;
     assert_eq!(code, Some(2), "{printed}");
@@ -454,7 +454,7 @@ mod long {
         arrives(active, old, &[topic]).await;
     }
 
-    /// Runs `replay --all` at a terminal, and types the answer.
+    /// Runs `replay --all` at a terminal, and types the answers.
     async fn answer(file: &Path, answer: &str) -> std::process::Output {
         const SCRIPT: &str = r#"
 import os, pty, subprocess, sys
@@ -564,6 +564,49 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn obsolete_records_stop_no_producer_and_their_rescue_topic_is_kept() {
+        let lent = proxied_pair().await;
+        let (active, standby) = (lent.source, lent.destination);
+        let topic = unique("replay");
+        active
+            .create_topic(&topic, 1, 1, &[("cleanup.policy", "compact")])
+            .await;
+        produce(active, &topic, 0, &[TestRecord::new("key", "new")]).await;
+        let file = config(&active.bootstrap(), &standby.bootstrap(), &[&topic], "");
+        let mut daemon = Daemon::start(&file);
+        wait_mirrored(&mut daemon, &topic, 0).await;
+
+        let rescue_topic = format!("__truemirror_rescue.{topic}.20200101T000000Z");
+        let lost = [TestRecord {
+            timestamp: Some(truemirror_host::wall_clock_ms() - 60_000),
+            ..TestRecord::new("key", "old")
+        }];
+        standby.create_topic(&rescue_topic, 1, 1, &[]).await;
+        produce(standby, &rescue_topic, 0, &rescued(&lost, 0)).await;
+
+        let producer = Producer::new(&active.direct_bootstrap(), &ProducerOptions::default()).await;
+        let producing = async {
+            loop {
+                producer
+                    .produce(&topic, 0, &[TestRecord::new("other", "new")])
+                    .await;
+            }
+        };
+        let file = daemon.config_file();
+        let output = tokio::select! {
+            output = answer(&file, "\nyes") => output,
+            () = producing => unreachable!(),
+        };
+
+        assert_eq!(output.status.code(), Some(0), "{output:?}");
+        assert!(
+            text(&output.stdout).contains("skipped 1 record"),
+            "{output:?}"
+        );
+        assert_eq!(rescue_topics(standby, &topic).await, [rescue_topic]);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn replayed_records_that_are_lost_in_another_failover_are_replayed_again() {
         let lent = proxied_pair().await;
         let (a, b) = (lent.source, lent.destination);
@@ -658,7 +701,7 @@ sys.exit(subprocess.run(sys.argv[2:], stdin=theirs).returncode)
         done(&mut daemon, &SWITCH).await;
         set_config(new, &copy, "max.message.bytes", "1000000").await;
 
-        for (typed, exit_code, records) in [("no", 1, 2), ("yes", 0, 3)] {
+        for (typed, exit_code, records) in [("keep", 1, 2), ("\nno", 1, 2), ("r\nyes", 0, 3)] {
             let output = answer(&file, typed).await;
             let asked = text(&output.stderr);
             assert!(asked.contains("would send 1 record to eu."), "{output:?}");

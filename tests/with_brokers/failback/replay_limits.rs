@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 use super::replay::{assert_fails_with, contents, replay, rescued, set_config, timed};
-use crate::support::daemon::{Daemon, config, known};
+use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
 use crate::support::operate::{offline, operate, text};
 use crate::support::poll_until;
@@ -81,7 +81,7 @@ async fn rescued_records_older_than_the_retention_are_replayed_only_after_it_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_advises_against_replaying_rescued_records_that_clients_have_produced_again() {
+async fn the_preview_advises_against_replaying_rescued_records_that_clients_have_produced_again() {
     let (active, standby) = shared_pair().await;
     let mut rescue = Rescue::of(active, standby, &timed(records(1, 30))).await;
     rescue.wait_for_status("truemirror replay").await;
@@ -93,8 +93,6 @@ async fn status_advises_against_replaying_rescued_records_that_clients_have_prod
         &[records(2, 3), records(1, 30)].concat(),
     )
     .await;
-    let status = rescue.wait_for_status("do not replay them").await;
-    assert!(!status.contains(known("truemirror replay")), "{status}");
 
     let (_, preview) = offline(
         "replay",

@@ -24,7 +24,7 @@
 - {when: Switch, resource: Cluster, source: [Alter], destination: [Alter]}
 - {when: Switch, resource: AllTransactionalIds, source: [Describe], destination: []}
 - {when: Replay, resource: Topics, source: [Write], destination: []}
-- {when: Replay, resource: RescueTopics, source: [], destination: [Read, Describe]}
+- {when: Replay, resource: RescueTopics, source: [], destination: [Read, Delete, Describe]}
 - {when: Replay, resource: ReplayJournal, source: [Create, Write, Read, Describe], destination: [Create, Write, Read, Describe]}
 - {when: Replay, resource: ReplayIds, source: [Write], destination: [Write]}
 - {when: Drill, resource: DrillTopics, source: [Create, Write, Read, Delete, Describe, DescribeConfigs], destination: [Create, Write, Read, Delete, Describe, Alter, AlterConfigs, DescribeConfigs]}

@@ -385,8 +385,8 @@ mod tests {
             "Write --transactional-id truemirror-replay- prefixed",
         ];
         let destination = vec![
+            "Read Delete Describe --topic '__truemirror_rescue.' prefixed",
             "Create Write Read Describe --topic __truemirror_replays",
-            "Read Describe --topic '__truemirror_rescue.' prefixed",
             "Write --transactional-id truemirror-replay- prefixed",
         ];
 

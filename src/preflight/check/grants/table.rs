@@ -290,7 +290,7 @@ pub const PERMISSIONS: &[Permission] = &[
         when: When::Replay,
         on: Resource::RescueTopics,
         source: &[],
-        destination: &[READ, DESCRIBE],
+        destination: &[READ, DELETE, DESCRIBE],
     },
     Permission {
         when: When::Replay,

@@ -9,7 +9,6 @@ use truemirror_domain::side::Side;
 use truemirror_domain::topics::rescue::rescued_topic;
 use truemirror_inventory::ClusterFacts;
 
-use crate::facts::details::ReplayState;
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::moves::rescue_topics::RescuedTopics;
 
@@ -64,7 +63,7 @@ pub(crate) fn needed_records(
 
         let needed = match facts.details.rescue_topics[side].require(&name) {
             _ if is_dismissed => Some(0),
-            Ok(content) if content.replay == ReplayState::Complete => Some(0),
+            Ok(content) if content.is_replayed => Some(0),
             Ok(content) => content.count.try_into().ok(),
             Err(_) => None,
         };

@@ -26,7 +26,7 @@ use truemirror_wire::mirror_rpc::{
 use super::scene::{
     Case, IDS, Scene, assert_cases, labels, orders, process, reading, source_log, status, timed_out,
 };
-use crate::facts::details::{ReplayState, RescuedRecords};
+use crate::facts::details::RescuedRecords;
 use crate::rules::mirror::inspect;
 use crate::rules::topics::slow_partitions::slow_partitions;
 
@@ -328,8 +328,11 @@ fn with_rescue_topic() -> Scene {
     scene
 }
 
-fn set_replay(scene: &mut Scene, replay: Result<ReplayState, Unread>) {
-    let content = replay.map(|replay| RescuedRecords { count: 5, replay });
+fn set_replay(scene: &mut Scene, replay: Result<bool, Unread>) {
+    let content = replay.map(|is_replayed| RescuedRecords {
+        count: 5,
+        is_replayed,
+    });
     scene.details.rescue_topics.destination = reading(RESCUE.into(), content);
 }
 
@@ -338,14 +341,10 @@ fn records_saved_by_a_repair_need_action_until_they_are_sent_to_the_active_clust
     let cases: &[Case] = &[
         (
             "not replayed",
-            |scene| set_replay(scene, Ok(ReplayState::Open)),
+            |scene| set_replay(scene, Ok(false)),
             &["task rescue-topic"],
         ),
-        (
-            "replayed",
-            |scene| set_replay(scene, Ok(ReplayState::Complete)),
-            &[],
-        ),
+        ("replayed", |scene| set_replay(scene, Ok(true)), &[]),
         (
             "unread",
             |scene| set_replay(scene, timed_out()),
