@@ -18,6 +18,7 @@ use super::security_keys::read_security;
 use super::takeover::{Takeover, read_takeover};
 use super::text::decode;
 use super::{Config, ConfigErrors, Security, client_properties, keys, sites};
+use crate::ConfigError;
 
 /// The environment variable with the ID of the broker that this process runs alongside. It lets the
 /// processes of several brokers share one configuration file.
@@ -62,16 +63,43 @@ impl Config {
     /// pair configuration, and defaults to the destination. The error lists all problems in the
     /// text.
     pub fn parse(file: &str, text: &str, site: Option<&str>) -> Result<Self, ConfigErrors> {
-        let (document, mut root) = Document::parse(file, text)?;
+        let (document, root) = Document::parse(file, text)?;
+        without_errors(Self::read(document, root, file, site)?)
+    }
+
+    /// Reads what can be read of a file that has errors, so that a command can still find the
+    /// process that runs with an earlier version of it. Nothing else may rely on the result.
+    pub fn salvage(path: &Path, site: Option<&str>) -> Option<Self> {
+        let (file, text) = read_named(path).ok()?;
+        Self::salvage_text(&file, &text, site)
+    }
+
+    fn salvage_text(file: &str, text: &str, site: Option<&str>) -> Option<Self> {
+        let (root, _) = DeTable::parse_recoverable(text);
+        let (config, faults) = Self::read(Document::new(file, text), root, file, site).ok()?;
+
+        // A password must not be sent with less protection than was intended.
+        let has_credentials = !faults.iter().any(|fault| fault.key.starts_with("peers"));
+        (has_credentials && !config.mirrors.is_empty()).then_some(config)
+    }
+
+    fn read(
+        document: Document<'_>,
+        mut root: Spanned<DeTable<'_>>,
+        file: &str,
+        site: Option<&str>,
+    ) -> Result<(Self, Vec<ConfigError>), ConfigErrors> {
         let source_in_file = sites::source_name(root.get_mut());
         let other_site = resolve_site(file, &mut root, site)?;
+        let (config, faults) = read_document(document, &root, keys::read);
 
-        Ok(Self {
+        let config = Self {
             site: site.map(str::to_owned),
             first_active: other_site.as_ref().and(source_in_file),
             other_site,
-            ..read_document(document, &root, keys::read)?
-        })
+            ..config
+        };
+        Ok((config, faults))
     }
 }
 
@@ -87,10 +115,15 @@ impl Security {
 
         // Try TOML first, because a line in a long TOML string can look like a Kafka setting.
         let text = decode(&bytes).map_err(|why| unreadable(&file, &why));
-        let toml_errors = match text.and_then(|text| Self::parse_toml(&file, &text, site)) {
+        let toml_errors = match text.and_then(|text| Self::parse(&file, &text)) {
             Ok(security) => return Ok(security),
             Err(errors) => errors,
         };
+
+        if let Some(config) = Config::salvage_text(&file, &decode(&bytes).unwrap_or_default(), site)
+        {
+            return Ok(config.peers);
+        }
 
         match Properties::parse(&bytes) {
             Ok(properties) if client_properties::has_kafka_settings(&properties) => {
@@ -105,23 +138,14 @@ impl Security {
     /// Reads the settings of a `[....security]` table from `text`. `file` is its name in messages.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigErrors> {
         let (document, root) = Document::parse(file, text)?;
-        read_document(document, &root, read_security)
-    }
-
-    /// Parses `text` as a security table, or else as a whole configuration. If both fail, returns
-    /// the errors of the first attempt.
-    fn parse_toml(file: &str, text: &str, site: Option<&str>) -> Result<Self, ConfigErrors> {
-        Self::parse(file, text).or_else(|errors| match Config::parse(file, text, site) {
-            Ok(config) => Ok(config.peers),
-            Err(_) => Err(errors),
-        })
+        without_errors(read_document(document, &root, read_security))
     }
 }
 
 /// Reads the settings of `[destination.takeover]` from `text`. `file` is its name in messages.
 pub fn parse_takeover(file: &str, text: &str) -> Result<Takeover, ConfigErrors> {
     let (document, root) = Document::parse(file, text)?;
-    read_document(document, &root, read_takeover)?
+    without_errors(read_document(document, &root, read_takeover))?
         .ok_or_else(|| ConfigErrors::whole_file(file, "the table is incomplete".to_owned()))
 }
 
@@ -175,12 +199,14 @@ fn read_document<T>(
     document: Document<'_>,
     table: &Spanned<DeTable<'_>>,
     read: impl FnOnce(&Section<'_>) -> T,
-) -> Result<T, ConfigErrors> {
+) -> (T, Vec<ConfigError>) {
     let root = document.root(table.get_ref());
     let value = read(&root);
     root.finish();
+    (value, document.into_errors())
+}
 
-    let faults = document.into_errors();
+fn without_errors<T>((value, faults): (T, Vec<ConfigError>)) -> Result<T, ConfigErrors> {
     if faults.is_empty() {
         Ok(value)
     } else {

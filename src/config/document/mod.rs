@@ -44,17 +44,21 @@ pub(super) struct Document<'t> {
 }
 
 impl<'t> Document<'t> {
+    pub(super) fn new(file: &'t str, text: &'t str) -> Self {
+        Self {
+            file,
+            text,
+            faults: RefCell::default(),
+            key_types: RefCell::default(),
+        }
+    }
+
     /// Parses the document and returns it with its root table. Parsing stops at a syntax error.
     pub(super) fn parse(
         file: &'t str,
         text: &'t str,
     ) -> Result<(Self, Spanned<DeTable<'t>>), ConfigErrors> {
-        let document = Self {
-            file,
-            text,
-            faults: RefCell::new(Vec::new()),
-            key_types: RefCell::default(),
-        };
+        let document = Self::new(file, text);
 
         match DeTable::parse(text) {
             Ok(root) => Ok((document, root)),

@@ -111,6 +111,21 @@ fn bootstrap_servers_and_lists_are_accepted_in_kafkas_usual_formats() {
 }
 
 #[test]
+fn the_example_of_a_pair_has_a_mirror_for_each_site() {
+    let (path, _) = shipped("truemirror.pair.toml");
+    for (site, mirror, pair) in [
+        ("west", "east-to-west", "west-to-east"),
+        ("east", "west-to-east", "east-to-west"),
+    ] {
+        let loaded = Config::load(&path, Some(site)).unwrap().mirrors.remove(0);
+        assert_eq!(
+            (&*loaded.name, loaded.pair.as_deref()),
+            (mirror, Some(pair))
+        );
+    }
+}
+
+#[test]
 fn the_minimal_config_gets_the_expected_defaults() {
     let (path, _) = shipped("truemirror.minimal.toml");
     let config = Config::load(&path, None).unwrap();

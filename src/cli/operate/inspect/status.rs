@@ -82,6 +82,9 @@ async fn read(args: &StatusArgs, route: &Route) -> Result<Status, OperateError> 
         return Err(OperateError::no_such_mirror());
     }
 
+    if let Some(verdict) = verdicts.first_mut() {
+        verdict.findings.extend(route.faulty_file());
+    }
     if let Some(config) = &route.config {
         for verdict in &mut verdicts {
             let has_responded = verdict.is_local && process_error.is_none();

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
-use truemirror_config::{Config, Security};
+use truemirror_config::{Config, ConfigErrors, Security};
 use truemirror_domain::address::Address;
-use truemirror_readiness::{Depth, Report, Verdict};
+use truemirror_domain::reasons::Code;
+use truemirror_readiness::Severity::ActionNeeded;
+use truemirror_readiness::{Depth, Finding, Report, Verdict};
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
 use super::deployment::is_other_deployment;
@@ -22,13 +24,15 @@ pub(crate) const SEARCH_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The listeners at which a process may be reached.
 pub(crate) struct Route {
-    /// `None` if `--server` takes precedence over the configuration file, or if the default file
-    /// cannot be loaded.
+    /// `None` if `--server` takes precedence over the configuration file, or if that cannot be
+    /// loaded.
     pub(crate) config: Option<Config>,
+    /// The errors of a file that was only used to find the listeners.
+    errors: Option<ConfigErrors>,
     /// The listeners from the command line and the configuration file, in order of preference.
     pub(crate) listeners: Vec<ServerArgs>,
-    /// True if the operator has chosen the deployment by its file, and not by `--server`.
-    is_of_file: bool,
+    /// The deployment, if the operator has chosen it by its file and not by `--server`.
+    deployment: Option<Box<Config>>,
 }
 
 /// A process that has responded.
@@ -42,20 +46,25 @@ impl Route {
         let without_file = Self {
             config: None,
             listeners: vec![given.clone()],
-            is_of_file: false,
+            errors: None,
+            deployment: None,
         };
         if args.is_server_given && !args.is_config_given {
             return Ok(without_file);
         }
 
         let path = &args.config;
-        let config = match Config::load(path, given.site()) {
-            Ok(config) => config,
-            Err(errors) if args.is_config_given => return Err(errors.into()),
-            Err(_) => return Ok(without_file),
+        let (config, errors) = match Config::load(path, given.site()) {
+            Ok(config) => (config, None),
+            Err(errors) => match Config::salvage(path, given.site()) {
+                Some(config) => (config, Some(errors)),
+                None if args.is_config_given => return Err(errors.into()),
+                None => return Ok(without_file),
+            },
         };
-        let other_site = config.load_other_site(path).and_then(Result::ok);
 
+        let other_name = config.other_site.as_deref();
+        let other_site = other_name.and_then(|site| Config::salvage(path, Some(site)));
         let has_credentials = config.peers != Security::default();
         let credentials_file = match &given.command_config {
             Some(file) => Some(file),
@@ -83,16 +92,31 @@ impl Route {
         });
 
         Ok(Self {
-            config: Some(config),
+            config: errors.is_none().then(|| config.clone()),
+            errors,
             listeners,
-            is_of_file: args.is_config_given && !args.is_server_given,
+            deployment: (args.is_config_given && !args.is_server_given).then(|| config.into()),
         })
+    }
+
+    /// The finding about a configuration file with errors.
+    pub(crate) fn faulty_file(&self) -> Option<Finding> {
+        let errors = self.errors.as_ref()?;
+        let text =
+            format!("the running processes ignore this file, and could not restart\n{errors}");
+        let remedy = "correct the file";
+        Some(Finding::new(
+            ActionNeeded,
+            Code::ConfigDiffers,
+            text,
+            remedy,
+        ))
     }
 
     /// Asks a process for the names of its mirrors. Fails if it belongs to another deployment.
     async fn probe(&self, listener: ServerArgs) -> Result<Responder, OperateError> {
         let responder = ask_for_names(listener).await?;
-        if let Some(config) = self.config.as_ref().filter(|_| self.is_of_file)
+        if let Some(config) = &self.deployment
             && Box::pin(is_other_deployment(config, &responder.report.mirrors)).await
         {
             return Err(OperateError::OtherDeployment(responder.listener.server));
@@ -123,7 +147,10 @@ impl Route {
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        Err(first_error.unwrap_or(OperateError::Declined))
+        // The errors of the file may be why no process was found.
+        let of_file = self.errors.clone().filter(|_| self.deployment.is_some());
+        let error = of_file.map(OperateError::from).or(first_error);
+        Err(error.unwrap_or(OperateError::Declined))
     }
 
     /// Looks for a process that runs `mirror` and reaches its destination, although the `report` of
@@ -177,7 +204,7 @@ pub(crate) async fn find_listener(
     let route = Route::new(given, args)?;
 
     let preferred = route.listeners.first().unwrap_or(given).clone();
-    if route.listeners.len() == 1 && !route.is_of_file {
+    if route.listeners.len() == 1 && route.deployment.is_none() {
         return Ok(preferred);
     }
 
@@ -188,7 +215,7 @@ pub(crate) async fn find_listener(
     }
     match route.nearest().await {
         Ok(responder) => Ok(responder.listener),
-        Err(error @ OperateError::OtherDeployment(_)) => Err(error),
+        Err(error @ (OperateError::OtherDeployment(_) | OperateError::Config(_))) => Err(error),
         Err(_) => Ok(preferred),
     }
 }

@@ -11,7 +11,7 @@ use super::route::{
     runs_mirror,
 };
 use crate::operate::arguments::{MirrorArgs, RouteArgs};
-use crate::operate::connection::findings::{CLUSTER_TIMEOUT, request_report};
+use crate::operate::connection::findings::{CLUSTER_TIMEOUT, request_report, warnings};
 use crate::operate::connection::server::{OperateError, ServerArgs};
 use crate::operate::output::clusters::Clusters;
 use crate::operate::output::console::eprint;
@@ -87,6 +87,7 @@ impl<'a> Search<'a> {
         route_args: &'a RouteArgs,
     ) -> Result<Self, OperateError> {
         let route = Route::new(&args.server, route_args)?;
+        eprint(&warnings(route.faulty_file().as_slice()))?;
         let nearest = route.nearest().await;
         Ok(Self {
             args,
@@ -144,7 +145,9 @@ impl<'a> Search<'a> {
                 let verdicts = responder.report.mirrors.clone();
                 (Some(responder), verdicts)
             }
-            Err(error @ OperateError::OtherDeployment(_)) => return Err(error),
+            Err(error @ (OperateError::OtherDeployment(_) | OperateError::Config(_))) => {
+                return Err(error);
+            }
             Err(error) => match (&route.config, sufficient_name) {
                 (Some(config), _) if route_args.is_config_given || sufficient_name.is_none() => {
                     let verdicts =
