@@ -119,7 +119,8 @@ Example:
 
 pub const REPLAY_HELP: &str = "\
 Examples:
-  truemirror replay --all --dry-run
+  truemirror replay
+  truemirror replay --dry-run
   truemirror replay --topics orders --yes
   truemirror check --grants --for replay     # prints the required ACLs
 

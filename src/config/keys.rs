@@ -566,6 +566,10 @@ fn read_rate(section: &Section<'_>) -> Option<usize> {
 }
 
 fn read_fill(section: &Section<'_>, destination: &Destination) -> Fill {
+    let default_method = match destination.takeover {
+        Some(_) => Method::Takeover,
+        None => Method::Append,
+    };
     let fill = Fill {
         prefix_limit: section.integer(
             "prefix_limit",
@@ -575,7 +579,7 @@ fn read_fill(section: &Section<'_>, destination: &Destination) -> Fill {
         ),
         method: section.choice(
             "method",
-            Method::Append,
+            default_method,
             &[
                 ("\"append\"", Method::Append),
                 ("\"takeover\"", Method::Takeover),

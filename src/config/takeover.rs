@@ -30,6 +30,17 @@ pub struct Takeover {
     pub sasl: Option<Login>,
 }
 
+impl Takeover {
+    /// True if the port demands a password or a certificate before it serves records.
+    pub fn has_authentication(&self) -> bool {
+        self.sasl.is_some()
+            || self
+                .tls
+                .as_ref()
+                .is_some_and(|tls| tls.client_ca_file.is_some())
+    }
+}
+
 /// The environment variable with this host's address, used if `bind` is a wildcard address. A pod
 /// learns its address only when it starts.
 const HOST: &str = "TRUEMIRROR_HOST";

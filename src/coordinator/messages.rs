@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_domain::fill::FillStage;
+use truemirror_domain::fill::{ControlRecords, FillStage};
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::shard::{PartitionWrite, Refusal, last_mirror};
 use truemirror_domain::state_topic::state::PartitionState;
@@ -122,6 +122,8 @@ pub(super) fn write_request(
                 .unwrap_or(-1),
             history: write.history.map(Into::into).unwrap_or_default(),
             fill_stage: write.fill_stage.map_or(-1, FillStage::number),
+            control_records_end: write.control_records.map_or(-1, |known| known.end_offset),
+            control_records_until_ms: write.control_records.unwrap_or_default().until_ms,
         };
         (&key.partition, partition)
     });
@@ -208,6 +210,10 @@ fn read_state(response: ReadMirrorStatesPartitionResult) -> ReadResponse {
         divergence: divergence(response.diverged_topic_id, response.diverged_at),
         data_loss: data_loss(response.gap_from, response.gap_end, response.uncertain_from),
         fill_stage: FillStage::from_number(response.fill_stage),
+        control_records: ControlRecords {
+            end_offset: response.control_records_end,
+            until_ms: response.control_records_until_ms,
+        },
     };
 
     let last = last_mirror(
@@ -242,6 +248,8 @@ pub fn read_result(index: i32, response: ReadResponse) -> ReadMirrorStatesPartit
                 gap_end: value.data_loss.gap.map_or(-1, |(_, end)| end),
                 uncertain_from: value.data_loss.uncertain_from.unwrap_or(-1),
                 fill_stage: value.fill_stage.number(),
+                control_records_end: value.control_records.end_offset,
+                control_records_until_ms: value.control_records.until_ms,
             }
         }
         Err(reason) => {
@@ -302,6 +310,10 @@ pub fn write_of(partition: &WriteMirrorStatesPartition) -> Option<PartitionWrite
             .then(|| (&partition.history).into()),
         fill_stage: (partition.fill_stage >= 0)
             .then(|| FillStage::from_number(partition.fill_stage)),
+        control_records: (partition.control_records_end >= 0).then_some(ControlRecords {
+            end_offset: partition.control_records_end,
+            until_ms: partition.control_records_until_ms,
+        }),
     })
 }
 
@@ -338,6 +350,10 @@ mod tests {
                 divergence: divergence(TopicId([7; 16]), -1),
                 data_loss: Some(data_loss(1, 2, 3)),
                 fill_stage: Some(FillStage::None),
+                control_records: Some(ControlRecords {
+                    end_offset: 4,
+                    until_ms: 5,
+                }),
             },
         ];
         for write in writes {

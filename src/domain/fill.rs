@@ -11,8 +11,9 @@
 //! "Jump" means that the takeover skips the range. "In bulk" means large batches of fillers, which
 //! the log cleaner removes later.
 //!
-//! A range that is quick to fill is filled by plain appends under every method, except a gap that
-//! is followed by many records (see `BACKLOG`).
+//! A range that is quick to fill gets plain appends under every method, with two exceptions. One is
+//! a gap that is followed by many records (see `BACKLOG`). The other is a hole in an initial sync:
+//! some clients deliver its control records as messages, and they break lookups by timestamp.
 
 use std::time::Duration;
 
@@ -231,6 +232,32 @@ pub struct FillConditions {
     pub measured: Duration,
     /// A switch or failover is waiting for this partition to catch up.
     pub is_awaited: bool,
+    /// The range belongs to the initial sync of the partition, or to its repair.
+    pub is_initial: bool,
+    /// The source's log has transaction markers, so its consumers are used to control records.
+    pub has_transactions: bool,
+    /// A takeover may serve the records. It would otherwise show them to unauthenticated clients.
+    pub may_serve: bool,
+}
+
+impl FillConditions {
+    /// The method for this kind of range. Only holes need a takeover that serves records.
+    pub fn method_for(self, kind: Kind) -> Method {
+        match (self.method, kind) {
+            (Method::Takeover, Kind::Holes) if !self.may_serve => Method::Append,
+            (method, _) => method,
+        }
+    }
+}
+
+/// Where a partition has control records for holes between old records. Brokers stamp them with
+/// their own clock, so a lookup for an earlier time can end at one of them. The default is none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ControlRecords {
+    /// They lie below this offset.
+    pub end_offset: i64,
+    /// None of them has a later timestamp, in milliseconds since 1970.
+    pub until_ms: i64,
 }
 
 /// True if control records for this range could break offset lookups by timestamp.
@@ -246,19 +273,27 @@ pub fn choose(fill_range: FillRange, conditions: FillConditions) -> FillStrategy
     } else {
         conditions.threshold
     };
-    if conditions.method == Method::Takeover
-        && conditions.may_lead
-        && conditions.measured > time_limit
-    {
+    let method = conditions.method_for(fill_range.kind);
+    let may_lead = method == Method::Takeover && conditions.may_lead;
+    if may_lead && conditions.measured > time_limit {
         return FillStrategy::Leave;
+    }
+
+    if fill_range.kind == Kind::Holes && conditions.is_initial && !conditions.is_awaited {
+        if may_lead {
+            return FillStrategy::Leave;
+        }
+        if method == Method::Append && conditions.may_bulk && !conditions.has_transactions {
+            return FillStrategy::Bulk;
+        }
     }
 
     if !is_slow(fill_range, conditions) && !breaks_timestamp_lookups(fill_range, conditions) {
         return fallback_strategy(fill_range.kind);
     }
 
-    match (conditions.method, fill_range.kind) {
-        (Method::Takeover, _) if conditions.may_lead => FillStrategy::Leave,
+    match (method, fill_range.kind) {
+        _ if may_lead => FillStrategy::Leave,
         (Method::Append, _) | (Method::Takeover, Kind::Gap) if conditions.may_bulk => {
             FillStrategy::Bulk
         }
@@ -396,6 +431,9 @@ mod tests {
             may_lead: true,
             may_bulk: true,
             source_offsets: 0,
+            is_initial: false,
+            has_transactions: false,
+            may_serve: true,
         }
     }
 
@@ -427,6 +465,32 @@ mod tests {
                 [Bulk, Control, Control],
                 "{conditions:?}"
             );
+        }
+    }
+
+    #[test]
+    fn an_initial_sync_avoids_control_records_even_for_one_hole() {
+        use FillStrategy::{Bulk, Control, Leave};
+        let cases: [(_, fn(&mut FillConditions), _); 9] = [
+            (Method::Append, |_| {}, Bulk),
+            (Method::Append, |one| one.has_transactions = true, Control),
+            (Method::Append, |one| one.may_bulk = false, Control),
+            (Method::Append, |one| one.is_initial = false, Control),
+            (Method::Takeover, |one| one.has_transactions = true, Leave),
+            (Method::Takeover, |one| one.may_serve = false, Bulk),
+            (Method::Takeover, |one| one.may_lead = false, Control),
+            (Method::Takeover, |one| one.is_awaited = true, Control),
+            (Method::ControlRecords, |_| {}, Control),
+        ];
+
+        for (method, change, wanted) in cases {
+            let mut conditions = FillConditions {
+                is_initial: true,
+                ..conditions_for(method)
+            };
+            change(&mut conditions);
+            let chosen = choose(fill_range(Kind::Holes, 1, 1), conditions);
+            assert_eq!(chosen, wanted, "{conditions:?}");
         }
     }
 

@@ -67,6 +67,7 @@ pub fn parts(
         source_topic_id: SOURCE_TOPIC_ID,
         destination_topic_id: DESTINATION_TOPIC_ID,
         gate: TopicGate::Held(Hold {
+            may_serve: true,
             max_message_bytes: 1 << 20,
             tombstones_kept: None,
         }),

@@ -155,6 +155,10 @@ impl Takeover {
         }
     }
 
+    pub fn has_authentication(&self) -> bool {
+        self.config.has_authentication()
+    }
+
     /// Returns a copy that uses the connections of `cluster`. It does not share the lock on the
     /// broker id, so use it only for checks.
     pub fn of(&self, cluster: Cluster) -> Self {

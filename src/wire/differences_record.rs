@@ -13,7 +13,7 @@ use truemirror_domain::state_topic::differences::{
 use crate::schema::wire_struct;
 
 /// The kinds by their stored numbers.
-const KINDS: [(i8, DifferenceKind); 25] = [
+const KINDS: [(i8, DifferenceKind); 26] = [
     (0, DifferenceKind::NoLeader),
     (1, DifferenceKind::LeaderUnresponsive),
     (2, DifferenceKind::Unreplicated),
@@ -39,6 +39,7 @@ const KINDS: [(i8, DifferenceKind); 25] = [
     (22, DifferenceKind::FollowerMissing),
     (23, DifferenceKind::FollowerBehind),
     (24, DifferenceKind::GroupFenced),
+    (25, DifferenceKind::ControlRecords),
 ];
 
 wire_struct! {
@@ -110,7 +111,7 @@ impl DifferencesFields {
 }
 
 #[cfg(test)]
-pub(crate) fn example() -> NotedDifferences {
+pub(crate) fn examples() -> [NotedDifferences; 2] {
     let entry = |(number, kind): (i8, DifferenceKind)| {
         let subject = Subject {
             kind,
@@ -124,5 +125,6 @@ pub(crate) fn example() -> NotedDifferences {
         };
         (subject, noted)
     };
-    KINDS.map(entry).into()
+    let [earlier @ .., control_records] = KINDS;
+    [earlier.map(entry).into(), [entry(control_records)].into()]
 }

@@ -106,6 +106,13 @@ impl DifferenceClock {
                 _ if are_offsets_waiting && subject.kind == DifferenceKind::OffsetBehind => {
                     restarted(false)
                 }
+                _ if difference.ends_by_itself => restarted(false),
+                // The transaction was hanging before this process saw it.
+                _ if difference.has_known_cause
+                    && subject.kind == DifferenceKind::OpenTransaction =>
+                {
+                    restarted(true)
+                }
                 // This is the first comparison in this process. It continues from the note that the
                 // previous coordinating process wrote.
                 None => restarted(noted.get(subject).is_some_and(|noted| noted.is_lasting)),

@@ -26,6 +26,8 @@ pub struct ClusterDifference {
     pub offsets: Option<Range<i64>>,
     /// The usual sync delay cannot explain the difference, so it is reported immediately.
     pub has_known_cause: bool,
+    /// It never counts as persistent, however long it lasts.
+    pub ends_by_itself: bool,
 }
 
 /// The offset that has been reached, and the offset that it should reach.
@@ -54,6 +56,7 @@ impl ClusterDifference {
             progress: None,
             offsets: None,
             has_known_cause: false,
+            ends_by_itself: false,
         }
     }
 
@@ -73,6 +76,7 @@ impl ClusterDifference {
             progress: None,
             offsets: None,
             has_known_cause: false,
+            ends_by_itself: false,
         }
     }
 

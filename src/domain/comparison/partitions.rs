@@ -32,6 +32,8 @@ pub struct CopyLog {
     pub configured_start: i64,
     /// The owner has not caught up since it was assigned the partition.
     pub has_backlog: bool,
+    /// The owner has found that it cannot continue without an operator.
+    pub is_stuck: bool,
     /// The copy may extend to this offset even if the source ends earlier, because a switch or
     /// failover appended a control record.
     pub adopted_end: i64,
@@ -158,7 +160,11 @@ fn log_differences(
             reached: original.last_stable,
             target: original.last_stable.saturating_add(1),
         };
-        found.push(difference(DifferenceKind::OpenTransaction, detail).following(progress));
+        found.push(ClusterDifference {
+            // The copy has all records before the transaction, so only that can be in its way.
+            has_known_cause: copy.is_stuck && copy.end >= original.last_stable,
+            ..difference(DifferenceKind::OpenTransaction, detail).following(progress)
+        });
     }
 
     if original.high_watermark < original.end {

@@ -22,6 +22,7 @@ const COPY: CopyLog = CopyLog {
     end: 100,
     configured_start: 0,
     has_backlog: false,
+    is_stuck: false,
     adopted_end: -1,
 };
 const ORIGINAL: OriginalLog = OriginalLog {

@@ -5,7 +5,7 @@
 //! it. A stop can come at any stage.
 //!
 //! ```text
-//! None ─────► Filling    after the first response of the source, if a bulk fill is worthwhile
+//! None ─────► Filling    at the first hole, if a bulk fill is worthwhile
 //! Filling ──► Closing    at the horizon, or at a stop
 //! Closing ──► Cleaning   after one append; in a stop, its control record is this append
 //! Cleaning ─► None       when no replica has a filler; the same write has MIRRORING
@@ -89,6 +89,8 @@ pub enum Gate {
     Open,
     /// No entry.
     Shut,
+    /// The batches before the first hole.
+    Batches,
     /// Batches within these bounds, with fillers for the holes before them.
     Bulk(Bounds),
     /// Only the batch or the control record at `offset`. It rolls the segment.
@@ -138,6 +140,8 @@ pub struct BulkInputs<'a, T> {
     pub source_end: Option<i64>,
     /// The partition's queue has a batch or a hole.
     pub has_entries: bool,
+    /// It has a hole.
+    pub has_hole: bool,
     /// The first batch in the queue, even if a hole precedes it.
     pub next_batch: Option<Span>,
     /// The source has no more batches to copy beyond those in the queue.
@@ -203,6 +207,7 @@ struct StageProgress<T> {
     gate: Gate,
     /// The partition proceeds to MIRRORING without any more bulk filling.
     is_declined: bool,
+    has_found_hole: bool,
     /// The number of times that the destination has rejected a batch of fillers.
     refusals: u32,
     goal: Option<FillGoal<T>>,
@@ -324,7 +329,8 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
             (_, None) => BulkTask::Wait,
         };
 
-        if inputs.is_worthwhile && run.work == PartitionWork::Copies && run.is_at_horizon(inputs) {
+        let needs_fillers = inputs.is_worthwhile && inputs.has_hole;
+        if needs_fillers && run.work == PartitionWork::Copies && run.is_at_horizon(inputs) {
             self.blocker.get_or_insert_with(|| PAST_HORIZON.to_owned());
         }
 
@@ -423,7 +429,7 @@ impl<T: TimePoint + Sub<Output = Duration>> Bulk<T> {
             return None;
         }
 
-        let run = self.run.as_ref()?;
+        let run = self.run.as_ref().filter(|run| run.gate != Gate::Batches)?;
         let wait = match (run.stage, run.goal, run.work) {
             (FillStage::Cleaning, _, _) if run.scans.is_some() => {
                 let absent = run.absent.map(|(broker, _)| {
@@ -474,6 +480,7 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
             stage: inputs.stage,
             gate: Gate::Shut,
             is_declined: false,
+            has_found_hole: false,
             refusals: 0,
             goal: None,
             copied: 0,
@@ -610,14 +617,23 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
         }
     }
 
-    /// Decides at the first response of the source whether a bulk fill begins.
+    /// Decides at the first hole whether a bulk fill begins. The batches before it are appended as
+    /// usual.
     fn decide(&mut self, inputs: &BulkInputs<'_, T>) -> BulkTask {
-        let had_goal = self.goal.is_some();
         let goal = self.goal(self.copied, inputs);
-        let is_first_response = !had_goal && goal.is_some();
-        let pays = inputs.is_worthwhile && inputs.next_batch.is_some();
-        self.is_declined |= !inputs.is_allowed || (is_first_response && !pays);
+        if let Some(goal) = self.goal.as_mut()
+            && !self.has_found_hole
+        {
+            goal.since = inputs.now;
+            self.has_found_hole = inputs.has_hole;
+            self.is_declined |= if inputs.has_hole {
+                !inputs.is_worthwhile || inputs.next_batch.is_none()
+            } else {
+                self.copied >= goal.end_offset || (inputs.is_exhausted && !inputs.has_entries)
+            };
+        }
 
+        self.is_declined |= !inputs.is_allowed;
         if self.is_declined {
             self.goal = None;
             return BulkTask::Mirror;
@@ -625,6 +641,12 @@ impl<T: TimePoint + Sub<Output = Duration>> StageProgress<T> {
 
         match goal.map(|goal| goal.horizon) {
             None => BulkTask::Wait,
+            Some(None) if !self.has_found_hole => {
+                self.gate = Gate::Batches;
+                BulkTask::Wait
+            }
+            // The check must see the timestamps of all records that were appended.
+            Some(None) if !(inputs.is_drained && inputs.is_replicated) => BulkTask::Wait,
             Some(None) => self.request(BulkTask::Check, inputs.now),
             Some(Some(_)) if self.is_at_horizon(inputs) => {
                 self.is_declined = true;
@@ -795,6 +817,7 @@ mod tests {
             stopped_end: None,
             source_end: Some(1_000),
             has_entries: true,
+            has_hole: true,
             next_batch: batch(copied + 10, copied + 12),
             now_ms: 9_000,
             is_exhausted: false,
@@ -818,6 +841,27 @@ mod tests {
 
     fn step(bulk: &mut Bulk<Duration>, inputs: &Inputs) -> (BulkTask, Gate) {
         (bulk.next(inputs), bulk.gate())
+    }
+
+    #[test]
+    fn batches_are_appended_as_usual_until_the_first_hole_or_the_end_of_the_log() {
+        let without_hole = |copied| Inputs {
+            has_hole: false,
+            ..inputs(FillStage::None, copied)
+        };
+        let in_flight = Inputs {
+            is_drained: false,
+            ..inputs(FillStage::None, 500)
+        };
+
+        let mut bulk = wanted();
+        assert_eq!(step(&mut bulk, &without_hole(0)), (Wait, Gate::Batches));
+        assert_eq!(step(&mut bulk, &in_flight), (Wait, Gate::Shut));
+        assert_eq!(step(&mut bulk, &without_hole(500)), (Check, Gate::Shut));
+
+        let mut bulk = wanted();
+        assert_eq!(bulk.next(&without_hole(0)), Wait);
+        assert_eq!(bulk.next(&without_hole(1_000)), Mirror);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! operator wants, the recorded state, and the write that is queued or in flight. Writes are
 //! coalesced, but a known data loss is never dropped. The caller sends the writes.
 
+use crate::fill::ControlRecords;
 use crate::reasons::Reason;
 use crate::shard::PartitionWrite;
 use crate::state_topic::state::{DesiredState, PartitionState};
@@ -88,12 +89,27 @@ impl Recorded {
         is_new
     }
 
+    /// Like [`Self::data_loss`], for the control records.
+    pub fn control_records(&self) -> ControlRecords {
+        let queued = self.queued.as_ref().and_then(|write| write.control_records);
+        queued.unwrap_or(self.value.control_records)
+    }
+
+    pub fn queue_control_records(&mut self, control_records: ControlRecords) -> bool {
+        let is_new = control_records != self.control_records();
+        if is_new {
+            self.queued.get_or_insert_default().control_records = Some(control_records);
+        }
+        is_new
+    }
+
     /// Takes the queued write for a request.
     pub fn begin_write(&mut self) -> Option<PartitionWrite> {
         let mut write = self.queued.take()?;
         // These losses count as known from now on. New losses are added to them and written next.
         self.value.data_loss = write.data_loss.unwrap_or(self.value.data_loss);
 
+        self.value.control_records = write.control_records.unwrap_or(self.value.control_records);
         write.expected_state_epoch = Some(self.value.state_epoch);
         self.is_writing = true;
         Some(write)
@@ -109,14 +125,16 @@ impl Recorded {
         }
     }
 
-    /// Handles a rejected write. Only its data loss is written again, on top of the state that is
-    /// [read](Self::read) next.
+    /// Handles a rejected write. Only its data loss and its control records are written again, on
+    /// top of the state that is [read](Self::read) next.
     pub fn refused(&mut self, write: &PartitionWrite) {
-        let later = self.queued.take().and_then(|later| later.data_loss);
-        self.queued = later.or(write.data_loss).map(|data_loss| PartitionWrite {
-            data_loss: Some(data_loss),
+        let later = self.queued.take().unwrap_or_default();
+        let kept = PartitionWrite {
+            data_loss: later.data_loss.or(write.data_loss),
+            control_records: later.control_records.or(write.control_records),
             ..PartitionWrite::default()
-        });
+        };
+        self.queued = (kept != PartitionWrite::default()).then_some(kept);
     }
 
     /// Queues the write again, because the process that writes this part of the state topic has not

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::{Draft, Refusal};
 use crate::failback::history::History;
-use crate::fill::FillStage;
+use crate::fill::{ControlRecords, FillStage};
 use crate::reasons::Reason;
 use crate::state_topic::state::PartitionState;
 use crate::state_topic::values::{
@@ -45,14 +45,16 @@ pub struct PartitionWrite {
     pub history: Option<History>,
     /// The new fill stage.
     pub fill_stage: Option<FillStage>,
+    pub control_records: Option<ControlRecords>,
 }
 
 impl PartitionWrite {
-    /// Merges this write with an earlier one that was not sent. Keeps the data loss and the fill
-    /// stage of the earlier write, because a new state does not cancel them. If this write has only
-    /// data loss or a fill stage, keeps all of the earlier write.
+    /// Merges this write with an earlier one that was not sent. Keeps the data loss, the control
+    /// records and the fill stage of the earlier write, because a new state does not cancel them.
+    /// If this write has nothing else, keeps all of the earlier write.
     pub fn in_place_of(self, earlier: Self) -> Self {
         let data_loss = self.data_loss.or(earlier.data_loss);
+        let control_records = self.control_records.or(earlier.control_records);
         let fill_stage = self.fill_stage.or(earlier.fill_stage);
 
         // A fill stage is written together with `history`, and with `adopted_end`, the first
@@ -65,6 +67,7 @@ impl PartitionWrite {
 
         let only_additions = Self {
             data_loss: self.data_loss,
+            control_records: self.control_records,
             fill_stage: self.fill_stage,
             history,
             adopted_end: self.fill_stage.and(self.adopted_end),
@@ -78,6 +81,7 @@ impl PartitionWrite {
 
         Self {
             data_loss,
+            control_records,
             fill_stage,
             history: rest.history.or(history),
             adopted_end: rest.adopted_end.or(adopted_end),
@@ -152,6 +156,7 @@ impl PartitionValue {
                 .producer_generation
                 .unwrap_or(self.producer_generation),
             data_loss: write.data_loss.unwrap_or(data_loss),
+            control_records: write.control_records.unwrap_or(self.control_records),
             fill_stage,
             state_epoch: self.state_epoch,
         })

@@ -41,7 +41,7 @@ pub enum DifferenceKind {
     /// The destination would reject the config changes that a switch makes at its end, to make the
     /// topic writable.
     FinalConfigs,
-    /// A group whose offsets are synced also reads a topic that is not mirrored. `Subject::name` is
+    /// A group whose offsets are synced also uses a topic that is not mirrored. `Subject::name` is
     /// that topic.
     UnmirroredInput,
     /// truemirror cannot prepare a topic for mirroring, and keeps retrying. `Subject::name` is that
@@ -58,6 +58,8 @@ pub enum DifferenceKind {
     FollowerBehind,
     /// A group's members on the standby make no progress in a topic that has a read fence.
     GroupFenced,
+    /// A group's client would deliver the control records of a copy as messages.
+    ControlRecords,
 }
 
 /// What must be read to detect a difference.
@@ -83,6 +85,7 @@ impl DifferenceKind {
             Self::GroupOnStandby
             | Self::GroupOnBoth
             | Self::GroupFenced
+            | Self::ControlRecords
             | Self::OffsetMissing
             | Self::OffsetAhead
             | Self::OffsetBehind => Area::Groups,

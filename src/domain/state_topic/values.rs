@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use crate::access::acls::AclRule;
-use crate::fill::FillStage;
+use crate::fill::{ControlRecords, FillStage};
 use crate::reasons::{Code, Reason, recover_command};
 use crate::side::BySide;
 use crate::state_topic::commands::{Commands, CommandsKey};
@@ -213,6 +213,7 @@ pub struct PartitionValue {
     /// Whether the log may hold fillers that consumers can see. truemirror writes those at empty
     /// offsets, and has them removed afterwards.
     pub fill_stage: FillStage,
+    pub control_records: ControlRecords,
 }
 
 /// The remedy for a copy that may have missed tombstones.
@@ -353,6 +354,7 @@ impl Default for PartitionValue {
             divergence: None,
             data_loss: DataLoss::default(),
             fill_stage: FillStage::None,
+            control_records: ControlRecords::default(),
         }
     }
 }

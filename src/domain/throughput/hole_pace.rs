@@ -142,9 +142,8 @@ impl HolePace {
         self.times
     }
 
-    /// Records that the destination has acknowledged the control records of a hole. Returns true if
-    /// this ends a measurement window.
-    pub fn written(&mut self, now: Duration, source_end: i64) -> bool {
+    /// Records that the destination has acknowledged the control records of a hole.
+    pub fn written(&mut self, now: Duration, source_end: i64) {
         if let Some((sent_at, waits)) = self.sent.take() {
             // Only the request for the hole was timed. The request with the records before the hole
             // takes just as long, so the time is doubled.
@@ -170,13 +169,11 @@ impl HolePace {
         } else {
             WINDOW.saturating_mul(2)
         };
-        let is_over = time >= window_length;
-        if is_over {
+        if time >= window_length {
             let offsets = u64::try_from(source_end.saturating_sub(window.source_end)).unwrap_or(0);
             self.last_growth = Growth { time, offsets };
             self.window = Some(new_window);
         }
-        is_over
     }
 
     /// Estimates the time to write the remaining holes, which `fill_range` counts.

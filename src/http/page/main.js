@@ -60,7 +60,7 @@ function render() {
   document.body.dataset.health = health;
   document.title = `${health === "bad" ? "! " : ""}${news} truemirror${atSite || ` ${status.sidecar}`}`;
   show(at("site"), `truemirror${atSite}`);
-  show(at("process"), `${status.sidecar}, version ${status.version}`);
+  show(at("process"), `process ${status.sidecar}, version ${status.version}`);
   show(at("news"), news);
   show(at("last-command"), lastCommandsInWords(verdicts, now));
   show(at("clusters"), pictures(verdicts, all));

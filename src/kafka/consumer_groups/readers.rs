@@ -72,13 +72,16 @@ pub type ActiveGroups = BTreeMap<Arc<str>, ActiveGroup>;
 pub struct Member {
     pub client_id: String,
     pub host: String,
+    /// It has a `group.instance.id`.
+    pub is_static: bool,
 }
 
 impl Member {
-    fn new(client_id: &str, host: &str) -> Self {
+    fn new(client_id: &str, host: &str, is_static: bool) -> Self {
         Self {
             client_id: client_id.to_owned(),
             host: host.trim_start_matches('/').to_owned(),
+            is_static,
         }
     }
 }
@@ -216,10 +219,13 @@ pub async fn readers_at(
             // does not consume them.
             let is_of_truemirror = group.protocol_data.as_str() == PROTOCOL;
             if (error.is_some() || !group.members.is_empty()) && !is_of_truemirror {
-                let members = group
-                    .members
-                    .iter()
-                    .map(|member| Member::new(&member.client_id, &member.client_host));
+                let members = group.members.iter().map(|member| {
+                    Member::new(
+                        &member.client_id,
+                        &member.client_host,
+                        member.group_instance_id.is_some(),
+                    )
+                });
                 let reader = ActiveGroup {
                     members: members.collect(),
                     assigned: assigned_topics(&group),
@@ -290,9 +296,11 @@ async fn kip_848_readers(
         let reader = readers.entry(name).or_default();
         reader.error = ErrorCode(group.error_code).ok().err();
         for member in &group.members {
-            reader
-                .members
-                .push(Member::new(&member.client_id, &member.client_host));
+            reader.members.push(Member::new(
+                &member.client_id,
+                &member.client_host,
+                member.instance_id.is_some(),
+            ));
             let subscribed = member.subscribed_topic_names.iter();
             reader
                 .subscribed

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tracing::warn;
 use truemirror_domain::fill::{CONTROL_STEP, breaks_timestamp_lookups};
-use truemirror_domain::partition::Cause;
+use truemirror_domain::partition::{Cause, Gate};
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_wire::empties::Empties;
 use truemirror_wire::fillers::FILLER_TIME;
@@ -21,11 +21,8 @@ use crate::{audience, gaps, takeovers};
 /// Starts filling the next hole of a partition, if the partition is still assigned to this process.
 /// Returns true for the partition's first hole.
 pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effects) -> bool {
-    // A gap means data loss. Once it is filled, a process that mirrors the partition later could
-    // not tell it from a harmless hole. So it must be saved in the state topic first. The next
-    // timer tick tries again.
-    let may_fill = cx.ownership.owns(partition.name()) && !partition.recorded.may_lack_gap();
-    if !may_fill {
+    // The next timer tick tries again.
+    if !partition.may_fill(cx) || partition.bulk.gate() == Gate::Batches {
         return false;
     }
     let Some(hole) = partition.queue.next_hole() else {
@@ -70,6 +67,9 @@ pub(crate) fn fill(partition: &mut Partition, cx: &Context, effects: &mut Effect
                  no offset until the first segment is deleted; run truemirror verify before you \
                  reset a group by time"
             );
+        }
+        if !is_gap {
+            partition.note_control_records(cx, effects);
         }
         partition.queue.begin_hole(Instant::now());
     }

@@ -63,7 +63,7 @@ fn joinable(partition: &Partition) -> impl Iterator<Item = &RawBatch> {
     let may_join = partition.state().lead_in().is_none() && partition.machine().may_join();
     let bounds = match partition.bulk.gate() {
         Gate::Bulk(bounds) => Some(bounds),
-        Gate::Open | Gate::Shut | Gate::Closing { .. } => None,
+        Gate::Open | Gate::Batches | Gate::Shut | Gate::Closing { .. } => None,
     };
     let codec = front(partition).map(|first| first.batch.header.codec_number());
 

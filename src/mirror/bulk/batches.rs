@@ -42,7 +42,8 @@ pub(crate) fn prepare_front(
     effects: &mut Effects,
 ) -> FrontAction {
     let bounds = match partition.bulk.gate() {
-        Gate::Open => return FrontAction::Append,
+        Gate::Batches if partition.queue.next_hole().is_some() => return FrontAction::Skip,
+        Gate::Open | Gate::Batches => return FrontAction::Append,
         Gate::Shut => return FrontAction::Skip,
         Gate::Closing { offset } => return close_segment(partition, offset, cx, effects),
         Gate::Bulk(bounds) => bounds,
@@ -70,7 +71,7 @@ pub(crate) fn prepare_front(
     }
 
     let is_at_cursor = queue.front().map(Entry::first_offset) == Some(first_offset);
-    if !is_at_cursor || machine.in_flight() > 0 || !may_fill(partition, cx) {
+    if !is_at_cursor || machine.in_flight() > 0 || !partition.may_fill(cx) {
         return FrontAction::Skip;
     }
 
@@ -123,13 +124,6 @@ fn count_fillable_entries(partition: &Partition, bounds: Bounds, may_join: bool)
     count
 }
 
-/// True if this process may append fillers. The partition must still be assigned to it. Also, any
-/// gap must already be saved in the state topic. Once a gap is filled, a process that mirrors the
-/// partition later could not tell this data loss from a harmless hole.
-fn may_fill(partition: &Partition, cx: &Context) -> bool {
-    cx.ownership.owns(partition.name()) && !partition.recorded.may_lack_gap()
-}
-
 /// Lets only the append at `offset` through, which rolls the last segment with fillers. The topic
 /// has `segment.ms=1` at this stage, so every append starts a segment. A hole therefore gets only
 /// one control record here.
@@ -147,7 +141,7 @@ fn close_segment(
         return FrontAction::Append;
     }
 
-    if may_fill(partition, cx) {
+    if partition.may_fill(cx) {
         partition.drive(effects, |machine| {
             machine.fill(offset.saturating_add(1), true)
         });

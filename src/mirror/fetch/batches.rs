@@ -9,7 +9,7 @@ use tracing::warn;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::records::plan::{Action, PlanFailure, Seen, plan};
-use truemirror_domain::types::{BrokerId, ProducerId};
+use truemirror_domain::types::{BatchHeader, BrokerId, ProducerId};
 use truemirror_wire::batch::{BatchError, BatchErrorKind, RawBatch};
 use truemirror_wire::records::RecordsError;
 
@@ -49,6 +49,11 @@ pub(super) fn enqueue(
     broker: BrokerId,
     recoder: &mut Recoder,
 ) -> Result<(), QueueError> {
+    // Control batches prove nothing, because they may be the fillers of an earlier mirror.
+    partition.has_transactions |= batches.iter().any(|RawBatch { header, .. }| {
+        header.has(BatchHeader::TRANSACTIONAL) && !header.has(BatchHeader::CONTROL)
+    });
+
     let aborts = transactions::find_aborts(partition, &batches, aborted)
         .map_err(QueueError::UnreadableMarker)?;
     let seen = batches.iter().zip(aborts.is_abort_marker);
@@ -112,7 +117,8 @@ pub(super) fn handle_corrupt_batch(
         "truemirror mirrors format 2 (Kafka 0.11 and later); exclude the topic"
     } else {
         partition.metrics().corrupt_batches.inc_by(1);
-        "check disk, memory and network of the source broker"
+        "if it is damaged on disk, make another replica the leader on the source, or delete the \
+         records up to it there: docs/runbook/failed.md#a-damaged-batch"
     };
 
     if matches!(error.fault, BatchErrorKind::Crc { .. })

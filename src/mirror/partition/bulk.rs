@@ -17,9 +17,10 @@ use crate::effects::{Effects, PartitionAction};
 impl Partition {
     /// Decides, before the first record is appended, whether the partition may get a bulk fill. If
     /// so, it copies while its state is still LOG_TRUNCATION instead of MIRRORING. This is a guess,
-    /// because only the first Fetch response shows the holes.
+    /// because only the Fetch responses show the holes.
     pub(crate) fn consider_bulk(&mut self, cx: &Context) {
         if matches!(self.state(), State::Aligning { .. }) {
+            self.find_initial_end(cx);
             let is_wanted = self.fill_stage().needs_cleaner() || self.may_need_bulk(cx);
             self.bulk.set_wanted(is_wanted);
         }
@@ -42,12 +43,7 @@ impl Partition {
         let copied_end = self.machine.acknowledged_end();
         let first_uncopied = copied_end.max(self.logs.source_start.unwrap_or(0));
         let ahead = FillRange::between(Kind::Holes, first_uncopied, self.listed_source_end);
-        // In the worst case, every other offset is a hole.
-        let worst_case = FillRange {
-            holes: ahead.missing.div_ceil(2),
-            ..ahead
-        };
-        choose(worst_case, self.fill_conditions(cx)) == FillStrategy::Bulk
+        ahead.missing > 0 && choose(ahead, self.fill_conditions(cx)) == FillStrategy::Bulk
     }
 
     /// True if a bulk fill may have something to do.
@@ -133,7 +129,7 @@ impl Partition {
             work: self.bulk_work(),
             stage: self.fill_stage(),
             may_write: self.recorded.is_settled() && cx.ownership.owns(&self.name),
-            is_allowed: conditions.method == Method::Append,
+            is_allowed: conditions.method_for(Kind::Holes) == Method::Append,
             is_worthwhile: holes
                 .is_some_and(|holes| choose(holes, conditions) == FillStrategy::Bulk),
             is_same_topic: topic_identity == TopicIdentity::Same,
@@ -147,10 +143,12 @@ impl Partition {
             },
             source_end,
             has_entries: self.queue.front().is_some(),
-            next_batch: self.queue.entries().find_map(|entry| match entry {
-                Entry::Batch(queued) => Some(queued.span),
-                Entry::Hole(_) => None,
-            }),
+            has_hole: self.fill_range().is_some()
+                && self
+                    .queue
+                    .entries()
+                    .any(|entry| matches!(entry, Entry::Hole(_))),
+            next_batch: self.queue.next_batch(),
             is_exhausted: source_end.is_some_and(|end| end <= end_of_leading_holes)
                 || self.queue.reading().blockage().is_some(),
             isr: metadata

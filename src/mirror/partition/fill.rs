@@ -4,11 +4,13 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-use tracing::warn;
+use truemirror_domain::append::Span;
+use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::state::PartitionState;
+use truemirror_domain::topics::desired::TopicGate;
 
 use truemirror_domain::fill::{
-    FillConditions, FillRange, FillStage, FillStrategy, Kind, Method, choose,
+    ControlRecords, FillConditions, FillRange, FillStage, FillStrategy, Kind, Method, choose,
 };
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::PartitionWrite;
@@ -18,7 +20,9 @@ use super::Partition;
 use crate::context::Context;
 use crate::effects::Effects;
 
-const WARNING_PAUSE: Duration = Duration::from_secs(600);
+/// A control record that is written this soon after its neighbors barely affects a lookup by
+/// timestamp. One entry in the state topic also covers the control records of this long.
+const RECENT_MS: i64 = 60_000;
 
 impl Partition {
     /// The fill stage that is saved in the state topic.
@@ -73,6 +77,7 @@ impl Partition {
         let fill = cx.parts.config.fill;
         let topic = cx.topics.topics.get(&self.name.topic);
         let partitions = topic.and_then(|topic| u32::try_from(topic.partitions).ok());
+        let gate = topic.map(|topic| &topic.gate);
         let fetched_end = self
             .logs
             .source_ends
@@ -89,8 +94,62 @@ impl Partition {
                 self.hole_pace.time_for(fill_range)
             }),
             is_awaited: fill.method == Method::Takeover && self.is_awaited(cx),
+            is_initial: self.is_in_initial_sync(),
+            has_transactions: self.has_transactions,
+            may_serve: matches!(gate, Some(TopicGate::Held(hold)) if hold.may_serve),
             source_offsets: source_end.saturating_sub(self.logs.source_start.unwrap_or(0)),
         }
+    }
+
+    /// Finds out where the initial sync ends, after a comparison of both logs. A repair counts as
+    /// one. A failback does not, because it copies only what clients have written since the move.
+    pub(super) fn find_initial_end(&mut self, cx: &Context) {
+        let recorded = self.recorded.value();
+        if recorded.adopted_end > 0 && recorded.previous_state != PartitionState::Failed {
+            return;
+        }
+
+        if recorded.is_new() {
+            self.initial_end = self.listed_source_end;
+        } else if let Some(Note::FirstEnds(ends)) = cx
+            .parts
+            .states
+            .model()
+            .note(&NoteKind::FirstEnds.of(&cx.name, &self.name.topic))
+            && let Some(end) = ends.get(&self.name.partition)
+        {
+            self.initial_end = self.initial_end.max(*end);
+        }
+    }
+
+    fn is_in_initial_sync(&self) -> bool {
+        self.recorded.value().is_new() || self.machine.acknowledged_end() < self.initial_end
+    }
+
+    /// Called when control records begin to fill a hole. Saves that in the state topic, unless they
+    /// only stand for the markers of transactions that have just ended.
+    pub(crate) fn note_control_records(&mut self, cx: &Context, effects: &mut Effects) {
+        let now_ms = (cx.parts.wall_clock_ms)();
+        if now_ms < self.recorded.control_records().until_ms || self.state().stop().is_some() {
+            return;
+        }
+
+        let is_old = |batch: Span| batch.max_timestamp < now_ms.saturating_sub(RECENT_MS);
+        if self.is_in_initial_sync() || self.queue.next_batch().is_some_and(is_old) {
+            let source_end = self.logs.source_ends.map(|ends| ends.high_watermark);
+            let control_records = ControlRecords {
+                end_offset: source_end.unwrap_or(self.listed_source_end),
+                until_ms: now_ms.saturating_add(RECENT_MS),
+            };
+            self.record_control_records(control_records, effects);
+        }
+    }
+
+    /// False while a hole must stay unfilled. A gap means data loss. Once it is filled, a process
+    /// that mirrors the partition later could not tell it from a harmless hole. So it must be saved
+    /// in the state topic first.
+    pub(crate) fn may_fill(&self, cx: &Context) -> bool {
+        cx.ownership.owns(&self.name) && !self.recorded.may_lack_gap()
     }
 
     /// True while mirroring of the partition is being stopped, or a planned switch to the
@@ -118,19 +177,7 @@ impl Partition {
             .shown_logs()
             .source_ends
             .map_or(0, |ends| ends.last_stable_offset);
-        if self.hole_pace.written(cx.started_at.elapsed(), end)
-            && self.warned_at.is_none_or(|at| at.elapsed() > WARNING_PAUSE)
-            && let Some(reason) = self.slow_transactions(cx)
-        {
-            self.warned_at = Some(Instant::now());
-            warn!(
-                mirror = %cx.name,
-                topic = %self.name.topic,
-                partition = self.name.partition,
-                reason = reason.to_string(),
-                "partition is falling behind"
-            );
-        }
+        self.hole_pace.written(cx.started_at.elapsed(), end);
     }
 
     /// Returns a reason for the operator if the lag grows because the source's transactions leave

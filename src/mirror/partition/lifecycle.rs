@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tracing::{debug, error, info};
 use truemirror_domain::append::{AppendMachine, ResumeCause};
 use truemirror_domain::failback::recreate::starts_from_scratch;
+use truemirror_domain::fill::ControlRecords;
 use truemirror_domain::partition::{
     Cause, Effect, Event, FailureReport, LogAtStop, Now, Recovery, Report, SourceEnds, write_state,
 };
@@ -99,6 +100,11 @@ impl Partition {
     pub(crate) fn position(&mut self, cursor: i64, cx: &Context, effects: &mut Effects) {
         self.position_id = self.position_id.saturating_add(1);
         self.on(Event::Positioned, cx, effects);
+
+        // The topic was recreated, or truncated to its start.
+        if cursor == 0 {
+            self.record_control_records(ControlRecords::default(), effects);
+        }
         // The last steps of a stop do not compare both logs, so the turn learns here where the
         // destination's log ends.
         if self.is_in_last_stop_steps() {
@@ -118,6 +124,12 @@ impl Partition {
             self.key(),
             [PartitionAction::Begin, PartitionAction::Advance],
         );
+    }
+
+    pub(super) fn record_control_records(&mut self, known: ControlRecords, effects: &mut Effects) {
+        if self.recorded.queue_control_records(known) {
+            effects.schedule(self.key(), PartitionAction::WriteState);
+        }
     }
 
     /// Called when the destination has acknowledged the offsets below `end_offset`. Counts their
@@ -425,7 +437,10 @@ impl Partition {
             } => {
                 info!(%mirror, %topic, partition, end_offset = end, fenced = no_late_appends, "stopped")
             }
-            Report::Failed(report) => self.report_failure(&report, cx),
+            Report::Failed(report) => {
+                self.report_failure(&report, cx);
+                self.last_failure = Some(report.failure.reason.into());
+            }
         }
     }
 

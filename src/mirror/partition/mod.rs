@@ -29,12 +29,13 @@ use truemirror_domain::append::{
     AppendConfig, AppendMachine, Effect, PRODUCER_EXPIRATION, Send, Span, producer_id,
 };
 use truemirror_domain::failback::history::OwnTurn;
-use truemirror_domain::failover::observation::Observation;
+use truemirror_domain::failover::observation::{Observation, Stall};
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::{
     Bulk, Gate, LateRequests, Lifecycle, Logs, Progress, ProgressChange, Recorded, SourceStarts,
     State, Trim, Undecided,
 };
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
@@ -99,9 +100,6 @@ pub(crate) struct Partition {
     pub(crate) tail: Tail,
     /// Measures how fast holes are filled.
     hole_pace: HolePace,
-    /// When the last warning was logged that the source's transactions make the partition fall
-    /// behind.
-    warned_at: Option<Instant>,
     /// The end of the source's log, while the destination's log is longer only because it has the
     /// control records of a stop. The partition then waits until the source receives another batch.
     source_ends_at: Option<i64>,
@@ -109,6 +107,10 @@ pub(crate) struct Partition {
     /// out-of-range fetch. It stands in for `logs.source_ends`, which only a successful fetch
     /// provides.
     listed_source_end: i64,
+    /// The offset at which the initial sync ends.
+    initial_end: i64,
+    /// A fetch has returned a batch of a transaction.
+    pub(crate) has_transactions: bool,
     /// The first mirrored offset, if `mirror.topics.start` skipped older records.
     first_offset: i64,
     /// The destination keeps its records below this offset, although the source lacks them. For
@@ -127,6 +129,8 @@ pub(crate) struct Partition {
     /// The source has acknowledged records above its high watermark, which no fetch shows.
     has_unreplicated_source: bool,
     progress: Progress<Instant>,
+    /// Why the partition last failed in this process. It is kept while the partition is retried.
+    pub(crate) last_failure: Option<Arc<Reason>>,
     /// Tracks what a stop leaves behind on the source. Set from the stop until the next start.
     stop_account: Option<Box<StopAccount>>,
     pub(crate) gap: Gap,
@@ -184,9 +188,10 @@ impl Partition {
             overlap: Overlap::default(),
             tail: Tail::default(),
             hole_pace: HolePace::default(),
-            warned_at: None,
             source_ends_at: None,
             listed_source_end: 0,
+            initial_end: 0,
+            has_transactions: false,
             first_offset: 0,
             kept_below: 0,
             ignored_source_start: None,
@@ -195,6 +200,7 @@ impl Partition {
             completeness: Completeness::default(),
             has_unreplicated_source: false,
             progress: Progress::new(Instant::now()),
+            last_failure: None,
             stop_account: None,
             gap: Gap::default(),
             audience: None,
@@ -381,7 +387,7 @@ impl Partition {
             // Holes are being filled with placeholder records. A hole is then sent together with
             // the batches after it, so those must stay queued.
             Gate::Bulk(_) => false,
-            Gate::Open | Gate::Closing { .. } => self.queue.next_hole().is_some(),
+            Gate::Open | Gate::Batches | Gate::Closing { .. } => self.queue.next_hole().is_some(),
         };
 
         let comes_first =
@@ -646,7 +652,12 @@ impl Partition {
         self.age(now).filter(|_| !starts_late)
     }
 
-    pub(crate) fn observe(&mut self, now: Instant, is_source_reachable: bool) -> Observation {
+    pub(crate) fn observe(
+        &mut self,
+        now: Instant,
+        is_source_reachable: bool,
+        stall: Option<Stall>,
+    ) -> Observation {
         Observation {
             age: if is_source_reachable {
                 self.age(now)
@@ -655,6 +666,7 @@ impl Partition {
             },
             stop: self.stop_account.as_deref().and_then(StopAccount::result),
             unconfirmed: self.unconfirmed(),
+            stall,
         }
     }
 

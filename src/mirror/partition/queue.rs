@@ -320,6 +320,14 @@ impl Queue {
         }
     }
 
+    /// The first batch, even if a hole precedes it.
+    pub(crate) fn next_batch(&self) -> Option<Span> {
+        self.entries.iter().find_map(|entry| match entry {
+            Entry::Batch(queued) => Some(queued.span),
+            Entry::Hole(_) => None,
+        })
+    }
+
     /// The first entry, if it is a hole.
     pub(crate) fn next_hole(&self) -> Option<Hole> {
         match self.entries.front() {

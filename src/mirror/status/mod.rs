@@ -111,10 +111,9 @@ pub(super) fn observations(partitions: &mut Partitions, cx: &Context) -> Observa
     partitions
         .iter_mut()
         .map(|partition| {
-            (
-                partition.name().clone(),
-                partition.observe(now, is_source_reachable),
-            )
+            let stall = reasons::stall(partition, now, cx);
+            let observation = partition.observe(now, is_source_reachable, stall);
+            (partition.name().clone(), observation)
         })
         .collect()
 }

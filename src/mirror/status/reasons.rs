@@ -11,7 +11,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::time::Instant;
 use truemirror_domain::append::ResumeCause;
+use truemirror_domain::comparison::clock::LONGEST_TRANSACTION;
 use truemirror_domain::failback::history::behind_stop;
+use truemirror_domain::failover::observation::Stall;
 use truemirror_domain::fill::progress;
 use truemirror_domain::partition::{Failure, Gate, State};
 use truemirror_domain::reasons::{Code, Reason};
@@ -113,6 +115,33 @@ pub(super) fn status(
             partition.shown_state(),
         )
     }
+}
+
+pub(super) fn stall(partition: &Partition, now: Instant, cx: &Context) -> Option<Stall> {
+    let is_retrying = partition.lifecycle().attempts() > 1 && partition.lag_records() != Some(0);
+    if let Some(reason) = partition.last_failure.clone().filter(|_| is_retrying) {
+        return Some(Stall {
+            reason,
+            needs_operator: true,
+        });
+    }
+    if !partition.stands_still() {
+        return None;
+    }
+
+    // A coordinator would have aborted a transaction that has been idle for this long.
+    let last_write_ms = partition
+        .state()
+        .held_back_by()
+        .and_then(|open| open.last_write_at_ms);
+    let idle_ms = last_write_ms.map_or(0, |ms| (cx.parts.wall_clock_ms)().saturating_sub(ms));
+    let hangs = Duration::from_millis(idle_ms.try_into().unwrap_or(0)) > LONGEST_TRANSACTION;
+
+    let reason = waits_for(partition, now, cx).unwrap_or_else(|| stall_cause(partition, cx).into());
+    Some(Stall {
+        needs_operator: hangs || reason.label.is_some(),
+        reason: reason.into(),
+    })
 }
 
 /// Why the partition is FAILED, or what it is waiting for.

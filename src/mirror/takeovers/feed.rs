@@ -225,7 +225,8 @@ impl Feed {
             self.chunks.skip_to(&self.order.after_hole);
         }
         let hole = FillRange::between(Kind::Holes, sum.end_offset, self.chunks.reading().offset);
-        if is_only_hole || is_slow(hole, self.order.conditions) {
+        let conditions = self.order.conditions;
+        if is_only_hole || conditions.is_initial || is_slow(hole, conditions) {
             self.chunks.end_hole()?;
         }
         Ok(())

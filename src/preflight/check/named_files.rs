@@ -76,7 +76,9 @@ pub(super) fn texts_in(table: &toml::Table) -> Vec<(String, &str)> {
     let mut texts = Vec::new();
 
     for (key, value) in table {
-        let items = value.as_array().map_or(from_ref(value), Vec::as_slice);
+        let items = value
+            .as_array()
+            .map_or_else(|| from_ref(value), Vec::as_slice);
         for item in items.iter().take_while(|item| item.as_str() != Some("-c")) {
             texts.extend(item.as_str().map(|text| (key.clone(), text)));
             let inner = item.as_table().into_iter().flat_map(texts_in);

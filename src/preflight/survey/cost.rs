@@ -91,9 +91,12 @@ pub async fn estimate(
     let nodes = destination.listing.brokers.values();
     let hosts: BTreeSet<_> = nodes.map(|node| &node.address.host).collect();
     let memory_bytes = clusters.config.limits.memory_bytes / clusters.config.mirrors.len().max(1);
+    let takeover = clusters.config.destination.takeover.as_ref();
     let setup = Setup {
         fill: clusters.mirror.fill,
-        has_takeover_table: clusters.config.destination.takeover.is_some(),
+        has_takeover_table: takeover.is_some(),
+        may_serve: takeover.is_none_or(|takeover| takeover.has_authentication())
+            || matches!(clusters.source.reader().acls().await, Ok(None)),
         hosts: number(hosts.len()).max(1),
         served_in_takeover: number(served_partitions(takeover_bytes(memory_bytes))),
         cleaner_blocker: excluded.or_else(|| cleaner_blocker.ok().flatten()),
@@ -169,6 +172,8 @@ struct Setup {
     fill: Fill,
     /// The configuration has a `[destination.takeover]` table.
     has_takeover_table: bool,
+    /// A takeover may serve the records of every topic.
+    may_serve: bool,
     /// The number of hosts on which the destination's brokers run; at least 1.
     hosts: u32,
     /// How many partitions can get their records in one takeover; at least 1.
@@ -188,6 +193,9 @@ impl Setup {
         let conditions = FillConditions {
             measured: Duration::ZERO,
             is_awaited: false,
+            is_initial: part.is_initial,
+            has_transactions: false,
+            may_serve: self.may_serve,
             method,
             threshold: self.fill.threshold,
             partitions: topic.partitions,
@@ -433,6 +441,7 @@ mod tests {
 
     fn setup(method: Method) -> Setup {
         Setup {
+            may_serve: true,
             fill: Fill {
                 prefix_limit: 10_000_000_000,
                 method,
@@ -448,6 +457,7 @@ mod tests {
     /// A compacted topic on one replica, with a partition for each number of missing offsets.
     fn topic(kind: Kind, missing: &[u64]) -> TopicRanges {
         let parts = (0..).zip(missing).map(|(partition, missing)| Part {
+            is_initial: false,
             partition,
             fill_range: FillRange {
                 kind,

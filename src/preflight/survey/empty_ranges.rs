@@ -44,6 +44,7 @@ pub(super) struct Part {
     /// Only for holes: the topic is compacted and is being mirrored for the first time, so the log
     /// cleaner can remove the fillers of a bulk fill.
     pub(super) is_cleanable: bool,
+    pub(super) is_initial: bool,
     /// The number of offsets that are left to copy.
     pub(super) source_offsets: i64,
 }
@@ -173,6 +174,7 @@ pub(super) async fn read(
                 partition: *partition,
                 fill_range: sample.fill_range(width(range)),
                 is_cleanable: remainder.is_compacted && is_new,
+                is_initial: is_new,
                 source_offsets: width(range),
             }
         });
@@ -228,6 +230,7 @@ fn up_to_log_start(
         partition: name.partition,
         fill_range: FillRange::between(kind, copy_end, source.log_start),
         is_cleanable: false,
+        is_initial: is_first_copy,
         source_offsets: width(&(source.log_start..source.last_stable)),
     }
 }

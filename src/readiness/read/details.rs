@@ -40,6 +40,7 @@ use crate::rules::mirror::has_findings;
 use crate::rules::sites::broker_limits::needs_broker_configs;
 use crate::rules::sites::clusters::why_not_evaluated;
 use crate::rules::sites::processes::processes;
+use crate::rules::sites::setup::missing_coordinator_topics;
 use crate::rules::standby::comparison::log_differences;
 use crate::rules::standby::foreign_writes::unexplained_records;
 use crate::rules::standby::standby_start::missing_first_offsets;
@@ -96,6 +97,7 @@ impl<'r> DetailReader<'r> {
         if why_not_evaluated(facts).is_some() {
             let conflicts = BySide::from_fn(|_| facts.conflicts.clone());
             read_logs(readers, facts, conflicts, &mut details).await;
+            details.broker_configs = self.read_broker_configs(&TopicSurvey::default()).await;
             return (TopicSurvey::default(), details);
         }
 
@@ -292,19 +294,24 @@ impl<'r> DetailReader<'r> {
     }
 
     async fn read_broker_configs(&self, survey: &TopicSurvey) -> BySide<Seen<Values>> {
-        if !needs_broker_configs(&self.facts, &survey.moving) {
-            return BySide::from_fn(|_| Seen::NOT_ASKED);
-        }
+        let are_compared = needs_broker_configs(&self.facts, &survey.moving);
+        let may_lack_coordinator = !missing_coordinator_topics(&self.facts).is_empty();
+        let read = async |side: Side, is_needed: bool| {
+            if !is_needed {
+                return Seen::NOT_ASKED;
+            }
+            let configs = self.readers[side].broker_configs().await;
+            configs.map(|configs| effective(&configs)).into()
+        };
 
         let (source, destination) = tokio::join!(
-            self.readers.source.broker_configs(),
-            self.readers.destination.broker_configs()
+            read(Side::Source, are_compared),
+            read(Side::Destination, are_compared || may_lack_coordinator)
         );
         BySide {
             source,
             destination,
         }
-        .map(|configs| configs.map(|configs| effective(&configs)).into())
     }
 
     async fn read_recreated_logs(&self, survey: &TopicSurvey) -> Readings<TopicPartition, bool> {

@@ -54,8 +54,12 @@ use super::unmirrored::recreated::recreated_findings;
 use super::unmirrored::recreated_logs::recreated_logs_finding;
 use super::unmirrored::undo::suspended_limit_findings;
 use super::unmirrored::written_copies::{written_on_active_cluster, written_on_destination};
+use crate::Severity;
 use crate::depth::Depth;
 use crate::facts::mirror::MirrorFacts;
+use crate::rules::consumers::control_records::lookup_note;
+use crate::rules::sites::setup::setup_mistakes;
+use crate::rules::topics::stalls::explain_stalls;
 use crate::topic_losses::TopicLosses;
 use crate::verdict::Severity::Wait;
 use crate::verdict::{ClusterState, Finding, Verdict};
@@ -112,6 +116,7 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
     let mut unchecked = Unchecked::default();
     findings.extend(process_findings(facts, &mut unchecked));
     findings.extend(older_process(facts));
+    findings.extend(setup_mistakes(facts));
     findings.extend(conflict_finding(facts));
     findings.extend(changed_prefix(facts));
 
@@ -139,6 +144,7 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
         verdict.uncopied = uncopied_partitions(facts, survey);
     }
 
+    explain_stalls(facts, &mut findings);
     replace_futile_waits(&mut findings);
     findings.retain(|finding| {
         finding.topics.is_empty() || !finding.topics.iter().all(|topic| finished.has(topic))
@@ -277,6 +283,7 @@ fn add_topic_findings(
     findings.extend(suspended_limit_findings(facts, unchecked));
     findings.extend(config_mismatch_findings(facts));
     findings.extend(fewer_replicas(facts, moving));
+    findings.extend(lookup_note(facts, moving));
     findings.extend(standby_start);
     findings.extend(selected_only_there(facts, moving));
     findings.extend(left_group_findings(facts, unchecked));
@@ -295,17 +302,21 @@ fn unexplained_topics(moving: &BTreeSet<Arc<str>>, findings: &[Finding]) -> BTre
     topics
 }
 
-/// If no truemirror process is running, waiting is pointless. So the findings that only a running
-/// process can resolve get the remedy of starting one.
+/// Waiting is pointless if no truemirror process is running, or if their setup is wrong. So the
+/// findings that only a working process can resolve get the remedy for that.
 fn replace_futile_waits(findings: &mut [Finding]) {
-    let Some(no_process) = findings.iter().find(|finding| finding.is(Code::NoProcess)) else {
+    let is_cause = |one: &&Finding| {
+        let is_of_setup = one.is(Code::NoCoordinator) || one.is(Code::ConfigDiffers);
+        one.is(Code::NoProcess) || (is_of_setup && one.severity != Severity::Note)
+    };
+    let Some(cause) = findings.iter().find(is_cause) else {
         return;
     };
-    let start = no_process.remedy.clone();
 
+    let remedy = cause.remedy.clone();
     for finding in findings {
         if finding.rules().needs_process {
-            finding.remedy.clone_from(&start);
+            finding.remedy.clone_from(&remedy);
         }
     }
 }

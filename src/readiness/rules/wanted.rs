@@ -9,6 +9,7 @@ use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::retention::RETENTION_MS;
+use truemirror_domain::topics::applications::application_ids;
 use truemirror_domain::topics::size_limit::RETENTION_BYTES;
 use truemirror_inventory::TopicConfig;
 
@@ -20,6 +21,8 @@ use super::moves::late_records::reverse_mirrors;
 use super::moves::rescue_topics::{RescuedTopics, open_rescue_topics};
 use super::moves::size_limits::raised_limits;
 use super::standby::comparison::log_differences;
+use crate::rules::consumers::control_records::with_control_records;
+use crate::rules::consumers::unmirrored_inputs::unmirrored_state_topics;
 
 use super::standby::standby_start::{missing_first_offsets, standby_start_findings};
 use super::topics::TopicSurvey;
@@ -59,13 +62,24 @@ pub(crate) fn wanted_groups(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Wa
     }
 
     let mut groups = noted_groups(facts);
+    if syncs_groups {
+        let states = unmirrored_state_topics(facts, &survey.moving);
+        groups.extend(
+            states
+                .flat_map(|topic| application_ids(topic))
+                .map(Arc::from),
+        );
+    }
     if let Some(jobs) = &facts.measured.jobs
         && facts.measured.is_periodic_check
         && syncs_groups
     {
         match &jobs.unequal_groups {
-            Some(unequal) => groups.extend(unequal.iter().cloned()),
-            None => return WantedGroups::All,
+            // Only the members of a group show whether control records would harm it.
+            Some(unequal) if with_control_records(facts).is_empty() => {
+                groups.extend(unequal.iter().cloned());
+            }
+            _ => return WantedGroups::All,
         }
     }
     WantedGroups::Named(groups)
@@ -91,6 +105,8 @@ pub(crate) fn wanted_logs(facts: &MirrorFacts<'_>, survey: &TopicSurvey, side: S
     topics.extend(unrecorded_fences(facts, &survey.moving));
     if side == Side::Source {
         topics.extend(copies_on_active_cluster(facts).into_keys());
+    } else {
+        topics.extend(with_control_records(facts).into_keys());
     }
     if facts.is_local {
         topics.extend(facts.conflicts.iter().cloned());

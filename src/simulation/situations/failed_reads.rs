@@ -257,7 +257,7 @@ const UNNEEDED: [(&str, BySide<&str>); 4] = [
     (
         "check",
         BySide {
-            source: "Fetch OffsetFetch DescribeGroups DescribeTransactions",
+            source: "Fetch OffsetFetch DescribeGroups DescribeCluster DescribeTransactions",
             destination: "OffsetFetch DescribeTransactions",
         },
     ),

@@ -166,10 +166,10 @@ fn an_unmirrored_topic_that_a_synced_group_reads_is_reported_by_status_switch_an
         sleep(ONE_ROUND).await;
 
         stage
-            .expect(INTO_WEST, "status", 4, "group billing reads refunds")
+            .expect(INTO_WEST, "status", 4, "group billing uses refunds")
             .await;
         stage
-            .expect(INTO_WEST, SWITCH, 0, "group billing reads refunds")
+            .expect(INTO_WEST, SWITCH, 0, "group billing uses refunds")
             .await;
         stage.settle().await;
         stage
@@ -252,4 +252,20 @@ fn a_hidden_topic_that_an_acl_names_blocks_a_switch_until_it_is_excluded() {
         stage.start(INTO_WEST).await;
         stage.expect(INTO_WEST, DRY_RUN, 0, "ready to switch").await;
     });
+}
+
+#[test]
+fn a_typing_error_in_the_file_disables_neither_the_status_nor_a_failover() {
+    for typo in ["topics.inclde", "topics.include \"orders\"\n# "] {
+        play(async |stage| {
+            start_pair(stage).await;
+            stage.edit_configuration(WEST, "[site.west]", &format!("[site.west]\n{typo} = 1"));
+            stage.expect(WEST, "status", 4, "[config-differs]").await;
+
+            stage.east.kill().await;
+            stage
+                .expect(WEST, "failover --to west --yes", 0, "correct the file")
+                .await;
+        });
+    }
 }

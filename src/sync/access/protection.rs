@@ -52,7 +52,7 @@ impl MirrorContext {
         {
             return Ok(Unprotected::new());
         }
-        let mut destination = self.destination_access().await?;
+        let mut destination = self.access_on(Side::Destination).await?;
 
         let mut changed = BTreeSet::new();
         let mut grants = BTreeSet::new();
@@ -87,7 +87,7 @@ impl MirrorContext {
         topic: &Arc<str>,
         rescue_topic: &Arc<str>,
     ) -> Result<bool, AclError> {
-        let mut cluster = self.destination_access().await?;
+        let mut cluster = self.access_on(Side::Destination).await?;
         let exposure = |cluster: &AccessControl| {
             Privacy::of_rescue_topic(cluster, topic, rescue_topic).exposure()
         };
@@ -131,9 +131,9 @@ impl MirrorContext {
         }
     }
 
-    async fn destination_access(&self) -> Result<AccessControl, AclError> {
-        let acls = self.reader(Side::Destination).acls().await;
-        self.access_control(Side::Destination, acls).await
+    pub(crate) async fn access_on(&self, side: Side) -> Result<AccessControl, AclError> {
+        let acls = self.reader(side).acls().await;
+        self.access_control(side, acls).await
     }
 
     async fn access_control(

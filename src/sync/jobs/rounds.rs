@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
+use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 
 use super::Jobs;
@@ -141,13 +142,27 @@ impl<R: ReportedJob> Runner<'_, R> {
 
 impl<R: ReportedJob> Periodic for Runner<'_, R> {
     async fn round(&mut self) -> Pause {
+        let context = self.context;
+        let has_work = || {
+            context.states.coordinates(&context.mirror)
+                && context.has_topic(|desired| desired != DesiredState::Stopped)
+        };
+        let had_work = has_work();
         self.run_once().await.ok();
 
         let MirrorContext { mirror, states, .. } = self.context;
         let interval = self.schedule.interval;
         loop {
             let is_due = async {
-                sleep(interval).await;
+                if had_work {
+                    sleep(interval).await;
+                } else {
+                    // The first round with work is not put off for a whole interval.
+                    let mut changes = states.model().watch();
+                    let work_begins =
+                        async { while !has_work() && changes.changed().await.is_ok() {} };
+                    timeout(interval, work_begins).await.ok();
+                }
                 states.model().give_way_to_move(mirror).await;
             };
             let reply = tokio::select! {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_coordinator::{Handle, Upstream};
-use truemirror_domain::access::privacy::Exposure;
+use truemirror_domain::access::privacy::{AccessControl, Exposure};
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::topics::replication::Replication;
@@ -45,6 +46,7 @@ pub(super) struct Requests {
     defaults: RequestBatches<(), Result<Configs, StepError>>,
     catch_ups: RequestBatches<(), ()>,
     protections: RequestBatches<Starting, Result<Unprotected, AclError>>,
+    accesses: RequestBatches<(), Option<Arc<AccessControl>>>,
     listings: RequestBatches<(), Result<Arc<Metadata>, StepError>>,
     pub(super) known_batch_limit: KnownBatchLimit,
 }
@@ -209,6 +211,16 @@ impl Requests {
 
         let batch = self.protections.join("", starting, 1, send);
         Ok(part_of(&*batch.await, &topic)?.transpose()?)
+    }
+
+    /// How the source controls the access to its topics, if that can be read.
+    pub(super) async fn source_access(
+        &self,
+        context: &MirrorContext,
+    ) -> Option<Arc<AccessControl>> {
+        let context = context.clone();
+        let send = async move |_| context.access_on(Side::Source).await.ok().map(Arc::new);
+        Option::clone(&*self.accesses.join("", (), 1, send).await)
     }
 
     /// See [`Upstream::catch_up`].

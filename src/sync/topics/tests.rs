@@ -244,6 +244,7 @@ async fn the_topic_set_is_incomplete_until_the_source_state_topic_loads_or_times
 async fn config_overrides_count_as_removed_when_another_process_restores_the_configs() {
     let (reconciler, _) = reconciler_of_all(Handle::from_state_records(vec![begun()]));
     let hold = truemirror_domain::topics::desired::Hold {
+        may_serve: true,
         max_message_bytes: 1,
         tombstones_kept: None,
     };

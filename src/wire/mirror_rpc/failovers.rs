@@ -5,8 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use truemirror_domain::failover::observation::{Observation, Observations};
+use truemirror_domain::failover::observation::{Observation, Observations, Stall};
 use truemirror_domain::failover::outside_positions::{OutsidePosition, Signs};
+use truemirror_domain::reasons::Reason;
 use truemirror_domain::types::TopicPartition;
 
 use crate::configs_record::MismatchesFields;
@@ -205,6 +206,9 @@ wire_struct! {
     tagged {
         /// The offsets at the end of the copy at which a record may be missing or shifted.
         0 => unconfirmed: UnconfirmedFields [0..],
+        /// Why the partition makes no progress, or null.
+        1 => stall: Option<Arc<Reason>> [0..],
+        2 => stall_needs_operator: bool [0..],
     }
 }
 
@@ -217,6 +221,11 @@ impl DescribeCopiesResponse {
                 partition_index: name.partition,
                 age_ms: age_to_millis(observation.age),
                 unconfirmed: UnconfirmedFields::of(observation.unconfirmed),
+                stall_needs_operator: observation
+                    .stall
+                    .as_ref()
+                    .is_some_and(|stall| stall.needs_operator),
+                stall: observation.stall.map(|stall| stall.reason),
                 stop: stop
                     .map(|stop| StoppedPartitionFields::of(name.partition, stop))
                     .collect(),
@@ -235,6 +244,10 @@ impl DescribeCopiesResponse {
                 age: age_from_millis(copy.age_ms),
                 stop: copy.stop.first().map(StoppedPartitionFields::to_partition),
                 unconfirmed: copy.unconfirmed.offsets(),
+                stall: copy.stall.map(|reason| Stall {
+                    reason,
+                    needs_operator: copy.stall_needs_operator,
+                }),
             };
             let name = TopicPartition::of(&copy.topic_name, copy.partition_index);
             (name, observation)

@@ -122,6 +122,9 @@ wire_struct! {
         /// Ours: whether the log may hold fillers, and how far their removal has come (a
         /// `FillStage`); 0: none.
         1080 => fill_stage: i8 [0..],
+        /// Ours: the fields of `ControlRecords`.
+        1081 => control_records_end: i64 [0..],
+        1082 => control_records_until_ms: i64 [0..],
     }
 }
 
@@ -198,6 +201,9 @@ wire_struct! {
         /// Ours: whether the log may hold fillers, and how far their removal has come (a
         /// `FillStage`); -1: unchanged.
         1080 => fill_stage: i8 [0..] = -1,
+        /// Ours: the fields of `ControlRecords`; an end of -1: unchanged.
+        1081 => control_records_end: i64 [0..] = -1,
+        1082 => control_records_until_ms: i64 [0..],
     }
 }
 

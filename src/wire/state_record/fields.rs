@@ -155,6 +155,10 @@ wire_struct! {
         /// 2: they are being written for holes left by compaction, 3: their last segment must still
         /// be rolled, 4: the log cleaner is removing them.
         80 => fill_stage: i8 [0..],
+        /// Control records fill holes between old records below this offset.
+        81 => control_records_end: i64 [0..],
+        /// None of them has a later timestamp.
+        82 => control_records_until_ms: i64 [0..],
     }
 }
 

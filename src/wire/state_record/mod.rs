@@ -121,6 +121,10 @@ mod tests {
                     divergence: divergence(TopicId([3; 16]), 70),
                     data_loss: data_loss(5, 9, 11),
                     fill_stage: FillStage::Closing,
+                    control_records: truemirror_domain::fill::ControlRecords {
+                        end_offset: 60,
+                        until_ms: 8,
+                    },
                 })),
             },
             StateRecord {

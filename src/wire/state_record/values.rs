@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use truemirror_domain::fill::FillStage;
+use truemirror_domain::fill::{ControlRecords, FillStage};
 use truemirror_domain::state_topic::state::{DesiredState, PartitionState};
 use truemirror_domain::state_topic::switch::fit_into_record;
 use truemirror_domain::state_topic::values::{
@@ -139,6 +139,8 @@ fn partition_fields(value: &PartitionValue) -> PartitionFields {
         gap_end,
         uncertain_from: value.data_loss.uncertain_from.unwrap_or(-1),
         fill_stage: value.fill_stage.number(),
+        control_records_end: value.control_records.end_offset,
+        control_records_until_ms: value.control_records.until_ms,
     }
 }
 
@@ -159,6 +161,10 @@ fn partition_value(fields: PartitionFields) -> Result<StateValue, StateRecordErr
         divergence,
         data_loss: data_loss(fields.gap_from, fields.gap_end, fields.uncertain_from),
         fill_stage: FillStage::from_number(fields.fill_stage),
+        control_records: ControlRecords {
+            end_offset: fields.control_records_end,
+            until_ms: fields.control_records_until_ms,
+        },
     }))
 }
 

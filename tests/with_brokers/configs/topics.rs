@@ -366,6 +366,7 @@ async fn an_existing_topic_keeps_its_configs_until_the_overrides_for_mirroring_a
         .await;
     topics.hold_wanted.send((&*topic).into()).await.unwrap();
     let larger = TopicGate::Held(Hold {
+        may_serve: false,
         max_message_bytes: 5_000_000,
         tombstones_kept: None,
     });
@@ -390,6 +391,7 @@ async fn a_process_that_coordinates_no_mirror_notices_a_new_delete_retention_ms_
         source_topic_id: TopicId::default(),
         destination_topic_id: TopicId::default(),
         gate: TopicGate::Held(Hold {
+            may_serve: false,
             max_message_bytes: 1_000_000,
             tombstones_kept: Some(Duration::from_secs(seconds)),
         }),

@@ -10,6 +10,7 @@ mod output;
 pub(crate) mod page;
 mod pair;
 mod restricted;
+mod return_after_disaster;
 mod secured_pair;
 mod team;
 mod terminal;

@@ -181,10 +181,7 @@ async fn repair_and_switch_back(pair: &mut SecuredPair) {
     terminal
         .repeat(&page.step("status"), ACTION_NEEDED, "are in sync")
         .await;
-    let replayed = terminal.confirm(&page.step("replay")).await;
-
-    let deletion = replayed.lines().find(|line| line.contains("--delete"));
-    terminal.enter(deletion.unwrap()).await;
+    terminal.confirm(&page.step("replay")).await;
     terminal.wait_for("truemirror status").await;
     terminal.confirm(&page.step("switch")).await;
     page.finish();

@@ -25,6 +25,9 @@ pub(super) const ACTION_NEEDED: i32 = 4;
 
 const QUESTION: &str = "Type yes";
 
+/// A question that has a proposal, which the operator accepts.
+const PROPOSAL: &str = "or keep? [";
+
 const KAFKA_TOOLS: [(&str, &str); 5] = [
     (
         "kafka-consumer-groups.sh",
@@ -188,8 +191,14 @@ impl Terminal {
         let mut screen = Vec::new();
         let dialogue = async {
             let mut is_answered = false;
+            let mut accepted = 0;
             while stdout.read_buf(&mut screen).await.unwrap() > 0 {
-                if !is_answered && String::from_utf8_lossy(&screen).contains(QUESTION) {
+                let shown = String::from_utf8_lossy(&screen);
+                if shown.matches(PROPOSAL).count() > accepted {
+                    keyboard.write_all(b"\n").await.unwrap();
+                    accepted += 1;
+                }
+                if !is_answered && shown.contains(QUESTION) {
                     keyboard.write_all(b"yes\n").await.unwrap();
                     is_answered = true;
                 }

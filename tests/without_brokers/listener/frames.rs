@@ -897,6 +897,8 @@ fn read_mirror_states_matches_its_golden_bytes() {
                         gap_end: -1,
                         uncertain_from: -1,
                         fill_stage: 0,
+                        control_records_end: 0,
+                        control_records_until_ms: 0,
                     },
                     ReadMirrorStatesPartitionResult {
                         partition_index: 5,
@@ -916,6 +918,8 @@ fn read_mirror_states_matches_its_golden_bytes() {
                         gap_end: -1,
                         uncertain_from: -1,
                         fill_stage: 0,
+                        control_records_end: 0,
+                        control_records_until_ms: 0,
                     },
                     ReadMirrorStatesPartitionResult {
                         partition_index: 6,

@@ -151,6 +151,7 @@ pub(crate) fn members(group: &Group) -> String {
 
     let clusters = group.members.iter().map(|(cluster, members)| {
         let members = members.iter().map(|member| Member {
+            is_static: false,
             client_id: member.client_id.clone(),
             host: member.host.clone(),
         });

@@ -2,7 +2,10 @@
 //! whether a switch is ready, and what a failover would lose. All facts come from the mirror's
 //! `Verdict`.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
 use truemirror_domain::reasons::Code;
+use truemirror_host::wall_clock_ms;
 use truemirror_readiness::{ClusterState, Finding, LastCommand, Severity, Verdict};
 use truemirror_terminal::output::counted;
 
@@ -159,6 +162,7 @@ fn failover_without_standby(verdict: &Verdict) -> String {
     let fact = format!("is not possible while {standby} is unreachable");
 
     match verdict.source.given_name() {
+        Some(_) if has_just_failed_over(verdict) => fact,
         Some(active) if verdict.pair.is_some() && verdict.source.answers == Some(true) => format!(
             "{fact}\n\
              if {standby} was the active cluster when it went down, run: truemirror failover --to \
@@ -166,6 +170,14 @@ fn failover_without_standby(verdict: &Verdict) -> String {
         ),
         _ => fact,
     }
+}
+
+fn has_just_failed_over(verdict: &Verdict) -> bool {
+    let now = UNIX_EPOCH + Duration::from_millis(wall_clock_ms().unsigned_abs());
+    verdict.last_command.as_ref().is_some_and(|last| {
+        let is_recent = |time: SystemTime| time + Duration::from_hours(1) > now;
+        last.to == verdict.source.name && humantime::parse_rfc3339(&last.time).is_ok_and(is_recent)
+    })
 }
 
 /// The Failover row. It omits the failover command, which the finding about an unreachable cluster

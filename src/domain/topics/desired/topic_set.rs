@@ -125,4 +125,6 @@ pub struct Hold {
     /// How long the source keeps the tombstones of a compacted topic (`delete.retention.ms`);
     /// `None` if it is not compacted.
     pub tombstones_kept: Option<Duration>,
+    /// A takeover may serve the records: its port has authentication, or the topic is public.
+    pub may_serve: bool,
 }

@@ -18,6 +18,7 @@ use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::{Seen, Unread};
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::NotedDifferences;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::status::JobName;
 use truemirror_domain::topics::read_only;
 use truemirror_inventory::{Access, ClusterFacts};
@@ -25,6 +26,7 @@ use truemirror_kafka::cluster::grants::{Grant, Kind, Recipient};
 use truemirror_kafka::cluster::tools::in_prose;
 
 use super::old_fences::recorded_fences;
+use crate::Severity;
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::standby::differences::is_failure_of;
 use crate::rules::words::{TOPICS_IN_COMMAND, in_words, rest_notice, topic_command};
@@ -150,6 +152,15 @@ fn compare_permissions(
         findings.push(finding);
     }
 
+    if sync == AclSync::Working
+        && comparison.refused.is_none()
+        && !synced.is_empty()
+        && is_new(facts)
+    {
+        let refused_now = compare_with(&BTreeSet::new(), &known_settings).refused;
+        findings.extend(refused_now.map(|missing| first_sync_finding(facts, &missing)));
+    }
+
     if sync == AclSync::Failing {
         // The destination may only look open, because truemirror has its access from a role or from
         // IAM. So an application that needs an unsynced ACL on a closed cluster blocks the switch.
@@ -174,6 +185,22 @@ fn compare_permissions(
     }
     findings.extend(unknown_clients(facts, comparison.topics_without_client));
     findings
+}
+
+/// True if the first sync of ACLs may still be to come.
+fn is_new(facts: &MirrorFacts<'_>) -> bool {
+    let syncing = facts.states.noted_topics(NoteKind::FirstEnds, facts.mirror);
+    !facts.measured.is_for_check && (!syncing.is_empty() || facts.copied_acls().is_empty())
+}
+
+fn first_sync_finding(facts: &MirrorFacts<'_>, refused: &MissingAccess) -> Finding {
+    let text = format!(
+        "the ACLs of {} are not on {} yet, so a failover now would lock them out",
+        principals_in_words(refused),
+        facts.destination.name()
+    );
+    let remedy = "wait for the first sync of ACLs";
+    Finding::new(Severity::Wait, Code::SettingsDiffer, text, remedy).about(&refused.topics)
 }
 
 /// The ACLs that a working ACL sync gives the destination.

@@ -124,6 +124,7 @@ fn describe_group(
     });
 
     let has_members = active.map(|group| group.is_some());
+    let is_read = |side: Side| facts.details.groups[side].require(&name.into()).is_ok();
     let topics = topics.iter().map(|topic| {
         let offsets = states.map(|state| state?.offsets.get(topic).cloned());
         let offsets = offsets.map(Option::unwrap_or_default);
@@ -132,6 +133,7 @@ fn describe_group(
         // there too, so the offsets left on the standby are meaningless.
         let position = active
             .filter(|side| !facts.cluster(*side).lacks_topic(topic))
+            .filter(|side| is_read(*side) || has_members[side.other()])
             .map(|side| {
                 let ends = facts.end_offsets(side, topic).ok();
                 GroupPosition::of(&offsets, has_members, side, ends.as_ref())

@@ -1,6 +1,6 @@
 //! Compares the synced consumer groups on both clusters for a readiness check. It finds committed
-//! offsets that differ, groups with members on both clusters, groups that the read fence has
-//! stopped, and groups that also consume a topic that is not mirrored.
+//! offsets that differ, groups with members on both clusters, and groups that the read fence has
+//! stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,13 +16,14 @@ use truemirror_domain::seen::Unread;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::{Area, DifferenceKind};
 use truemirror_domain::state_topic::notes::NoteKind;
+use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::status::JobName;
-use truemirror_domain::topics::desired::may_be_mirrored;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::GroupState;
-use truemirror_kafka::cluster::tools::in_prose;
-use truemirror_kafka::consumer_groups::readers::members_in_words;
+use truemirror_kafka::consumer_groups::readers::{ActiveGroup, members_in_words};
 
+use super::control_records::affected_groups;
+use super::unmirrored_inputs::unmirrored_inputs;
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::rules::topics::TopicSurvey;
@@ -93,6 +94,10 @@ pub(crate) fn compare_groups(
 
     let hidden = unchecked.known(CONSUMER_OFFSETS, hidden_groups(facts));
     comparison.differences.extend(hidden.flatten());
+    if facts.is_local {
+        let inputs = unmirrored_inputs(facts, &survey.moving);
+        comparison.differences.extend(inputs);
+    }
     if comparison.topics.is_empty() {
         return;
     }
@@ -127,11 +132,7 @@ pub(crate) fn compare_groups(
 
     add_fenced_groups(facts, is_compared, comparison);
 
-    if facts.is_local {
-        comparison
-            .differences
-            .extend(unmirrored_inputs(facts, &survey.moving));
-    }
+    comparison.differences.extend(affected_groups(facts));
 }
 
 /// Adds the groups whose members on the destination consume a topic that has a read fence. The
@@ -252,8 +253,10 @@ fn compare_group(
         source,
         destination,
     };
+    let have_stopped = may_have_stopped(facts, destination);
     let mut found: Vec<_> = consumed
         .into_iter()
+        .filter(|_| !have_stopped)
         .filter_map(|topic| members_on_both(facts, group, topic, states))
         .collect();
 
@@ -297,9 +300,33 @@ fn compare_group(
             copy,
             partition,
         };
-        found.extend(offset_difference(&offset, facts.names()));
+        let mut difference = offset_difference(&offset, facts.names());
+        if let Some(one) = &mut difference
+            && one.subject.kind == DifferenceKind::GroupOnStandby
+            && have_stopped
+        {
+            one.ends_by_itself = true;
+            one.detail.facts += ". Static members that have stopped leave at their session timeout";
+        }
+        found.extend(difference);
     }
     Ok(found)
+}
+
+/// True if the group's members on the destination are static, and have consumed no record that was
+/// mirrored there. Kafka keeps a static member after it has stopped, often for minutes.
+fn may_have_stopped(facts: &MirrorFacts<'_>, on_destination: &GroupState) -> bool {
+    let are_static = |active: &ActiveGroup| {
+        !active.members.is_empty() && active.members.iter().all(|member| member.is_static)
+    };
+    let is_unchanged = |(name, offset): (TopicPartition, i64)| {
+        let key = MirrorPartition::new(facts.mirror, &name.topic, name.partition);
+        let state = facts.states.partition(&key);
+        state.is_none_or(|state| offset <= state.adopted_end)
+    };
+
+    on_destination.active.as_ref().is_some_and(are_static)
+        && on_destination.committed_offsets().all(is_unchanged)
 }
 
 /// Returns a difference if the group consumes the topic on both clusters. That is not reported if
@@ -326,60 +353,6 @@ fn members_on_both(
         ClusterDifference::named(DifferenceKind::GroupOnBoth, Some(topic), group, detail)
             .with_known_cause(),
     )
-}
-
-/// Returns a difference for each unmirrored topic that is consumed by a group that also consumes a
-/// `moving` topic. This does not apply if mirrored topics get a name prefix, because applications
-/// then do not move as a whole.
-fn unmirrored_inputs(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<ClusterDifference> {
-    if facts.has_prefix() {
-        return Vec::new();
-    }
-
-    let mut readers: BTreeMap<_, _> = facts
-        .measured
-        .jobs
-        .iter()
-        .flat_map(|jobs| &jobs.other_inputs)
-        .collect();
-    for (group, state) in facts.details.groups.source.listed.known() {
-        if state.offsets.keys().any(|topic| moving.contains(topic)) {
-            let others = state
-                .offsets
-                .keys()
-                .filter(|topic| !moving.contains(*topic));
-            readers.extend(others.map(|topic| (topic, group)));
-        }
-    }
-
-    let unmirrored = readers
-        .into_iter()
-        .filter(|(topic, _)| is_unmirrored(facts, topic));
-    unmirrored
-        .map(|(topic, group)| {
-            let detail = format!("group {} reads {topic}", in_prose(group));
-            ClusterDifference::named(DifferenceKind::UnmirroredInput, None, topic, detail)
-                .with_known_cause()
-        })
-        .collect()
-}
-
-fn is_unmirrored(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> bool {
-    let usage = facts.states.topic_usage(facts.mirror, topic);
-    let has_mirror =
-        usage.own.is_some() || !usage.others.is_empty() || facts.active_side_of(topic).is_some();
-
-    let has_original_on_destination = || {
-        let source_states = facts.situation.upstream.model();
-        let states_and_id = source_states.zip(facts.destination.cluster_id.as_ref());
-        states_and_id.is_some_and(|(states, id)| !states.mirrors_from(id, topic).is_empty())
-    };
-
-    let listed = facts.source.listed_topic(topic);
-    listed.is_some_and(|listed| may_be_mirrored(topic, listed.is_internal))
-        && !has_mirror
-        && !has_original_on_destination()
-        && !facts.setup.mirror.topics.filter.matches(topic)
 }
 
 /// Returns the finding that reminds the operator of `mirror.groups.sync = false`.

@@ -40,7 +40,7 @@ fn before_failover(facts: &MirrorFacts<'_>, topics: Vec<Arc<str>>) -> Option<Fin
     }
 
     let text = format!(
-        "consumer offsets on {} are ahead of the mirrored records of {}\n\
+        "consumer offsets are synced to {} without waiting for the latest records of {}\n\
          after a failover, an application that writes there may skip work",
         facts.destination.name(),
         in_words(&topics)

@@ -5,3 +5,4 @@ pub(crate) mod broker_limits;
 pub(crate) mod clusters;
 pub(crate) mod pair;
 pub(crate) mod processes;
+pub(crate) mod setup;

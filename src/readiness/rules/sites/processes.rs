@@ -31,7 +31,7 @@ const PROCESSES: Check = Check {
     subject: "whether its processes are running",
 };
 
-fn process_in_words(members: &[Identity], id: &str) -> String {
+pub(super) fn process_in_words(members: &[Identity], id: &str) -> String {
     match members.iter().find(|member| *member.sidecar_id == *id) {
         Some(member) => format!("process {id} ({})", member.advertised),
         None => format!("process {id}"),

@@ -146,6 +146,9 @@ fn partition_facts(
             configured_start: 0,
             adopted_end: 0,
             has_backlog: observed.is_some_and(|observed| observed.age.is_none()),
+            is_stuck: observed
+                .and_then(|observed| observed.stall.as_ref())
+                .is_some_and(|stall| stall.needs_operator),
         };
 
         // These offsets from the state topic matter only if the destination's log starts or ends

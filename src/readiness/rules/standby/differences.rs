@@ -16,6 +16,7 @@ use truemirror_domain::state_topic::differences::{
     Area, DifferenceKind as Kind, NOTED_OF_KIND, NotedDifferences, Subject,
 };
 use truemirror_domain::status::JobName;
+use truemirror_domain::topics::applications::{Application, application_of};
 use truemirror_kafka::cluster::grants::{AclResource, Grant, Guarded, Kind as ResourceKind};
 use truemirror_kafka::cluster::tools::in_prose;
 
@@ -116,6 +117,7 @@ fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> 
         }
         Kind::OffsetAhead if facts.has_prefix() => ActionNeeded,
         Kind::UnmirroredInput if is_excluded(facts, name) => Note,
+        Kind::UnmirroredInput if application_of(name) == Some(Application::Streams) => Blocker,
         Kind::BatchLimit | Kind::ProducerIds => Note,
 
         Kind::NoLeader
@@ -133,6 +135,7 @@ fn severity_of(facts: &MirrorFacts<'_>, subject: &Subject, is_lasting: bool) -> 
         | Kind::ReplicasOutOfSync
         | Kind::GroupOnBoth
         | Kind::GroupFenced
+        | Kind::ControlRecords
         | Kind::OffsetBehind
         | Kind::Config
         | Kind::Acl
@@ -220,6 +223,9 @@ fn text_of(facts: &MirrorFacts<'_>, alike: &DifferencesOfKind<'_>) -> String {
             "{groups} {has} stayed on the standby {destination}, where the read fence denies \
              reading {topics}"
         ),
+        Kind::ControlRecords => format!(
+            "{groups} would receive the control records in {topics} on {destination} as messages"
+        ),
         Kind::GroupsHidden => {
             format!("truemirror is not authorized to describe all selected groups on {source}")
         }
@@ -227,7 +233,7 @@ fn text_of(facts: &MirrorFacts<'_>, alike: &DifferencesOfKind<'_>) -> String {
             format!("a switch could not restore the configs of {topics} on {destination}")
         }
         Kind::UnmirroredInput => format!(
-            "synced groups also read {} on {source}, which truemirror does not mirror",
+            "synced groups also use {} on {source}, which truemirror does not mirror",
             in_words(&Vec::from_iter(names.iter().cloned()))
         ),
         Kind::BatchLimit => {
@@ -272,7 +278,8 @@ fn remedy_of(
     } = facts.names();
     let set_offsets =
         format!("set its offsets on {destination} with kafka-consumer-groups.sh --reset-offsets");
-    let is_about_offsets = kind.area() == Area::Groups && kind != Kind::GroupFenced;
+    let is_about_offsets =
+        kind.area() == Area::Groups && !matches!(kind, Kind::GroupFenced | Kind::ControlRecords);
     if is_about_offsets && facts.source.listing.is_unknown() {
         return format!(
             "before the group reads these topics on {destination}, stop it and {set_offsets}"
@@ -303,6 +310,10 @@ fn remedy_of(
             "restart its consumers, so that they connect to {source}\n\
              if they read the standby on purpose, add their principal to \
              mirror.policy.standby_readers, or the group to mirror.groups.exclude"
+        ),
+        Kind::ControlRecords => format!(
+            "upgrade or adapt the client, and then give it a client.id of its own: \
+             docs/reference/clients.md#clients-that-show-control-records\n{EXCLUDE}"
         ),
         Kind::OffsetAhead => match skips_of(alike, comparison).as_slice() {
             [] => format!("if the group has not consumed these records, {set_offsets}"),
@@ -440,6 +451,7 @@ const fn code_of(kind: Kind) -> Code {
         Kind::JobFailed => Code::SyncFailed,
         Kind::GroupOnBoth => Code::GroupOnBothClusters,
         Kind::GroupsHidden => Code::GroupsHidden,
+        Kind::ControlRecords => Code::ControlRecords,
         Kind::FinalConfigs => Code::ConfigsRejected,
         Kind::UnmirroredInput => Code::InputNotMirrored,
         Kind::TopicFailed => Code::PartitionFailed,

@@ -4,6 +4,7 @@
 
 use truemirror_config::Scope;
 use truemirror_domain::seen::{Seen, Unread};
+use truemirror_domain::side::Side;
 use truemirror_domain::side::Side::{Destination, Source};
 use truemirror_domain::state_topic::differences::DifferenceKind as Kind;
 use truemirror_domain::state_topic::group_records::{GroupValue, OwnCommits, group_offsets_key};
@@ -12,6 +13,7 @@ use truemirror_domain::state_topic::notes::Note;
 use truemirror_domain::state_topic::values::{StateKey, StateValue};
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::GroupState;
+use truemirror_kafka::consumer_groups::readers::Member;
 
 use super::scene::{Case, IDS, Scene, assert_cases, reading, record, status, timed_out};
 use crate::rules::consumers::late_groups::late_group_findings;
@@ -26,6 +28,28 @@ fn record_offsets(scene: &mut Scene, own: OwnCommits) {
     scene
         .records
         .push(record(key, StateValue::Group(GroupValue::Commits(own))));
+}
+
+fn add_member(scene: &mut Scene, side: Side, client_id: &str) {
+    scene.consume(side);
+    let active = scene.billing[side].as_mut().unwrap().active.as_mut();
+    active.unwrap().members.push(Member {
+        client_id: client_id.to_owned(),
+        host: "host".to_owned(),
+        is_static: true,
+    });
+}
+
+fn consume_control_records(scene: &mut Scene, client_id: &str) {
+    scene.partition.control_records.end_offset = 30;
+    add_member(scene, Source, client_id);
+}
+
+/// The group runs on the source. The destination became the standby when its log ended at `end`.
+fn leave_static_member(scene: &mut Scene, end: i64) {
+    scene.partition.adopted_end = end;
+    scene.consume(Source);
+    add_member(scene, Destination, "app");
 }
 
 #[test]
@@ -138,6 +162,46 @@ fn a_group_is_ready_only_if_it_would_resume_at_its_committed_offset() {
                 scene.commit(Source, "refunds", 5);
             },
             &["task input-not-mirrored"],
+        ),
+        (
+            "the state of a Kafka Streams application",
+            |scene| _ = scene.add_topic(Source, "billing-counts-changelog", 1),
+            &["obstacle input-not-mirrored"],
+        ),
+        (
+            "the state of another application",
+            |scene| _ = scene.add_topic(Source, "billings-counts-changelog", 1),
+            &[],
+        ),
+        (
+            "control records",
+            |scene| consume_control_records(scene, "rdkafka"),
+            &["note control-records"],
+        ),
+        (
+            "control records for kafka-go",
+            |scene| consume_control_records(scene, "app@host (github.com/segmentio/kafka-go)"),
+            &["task control-records", "note control-records"],
+        ),
+        (
+            "control records that have expired",
+            |scene| {
+                consume_control_records(scene, "kafka-python-2.0.2");
+                for side in [Source, Destination] {
+                    scene.set_log(side, Ok(30..=100));
+                }
+            },
+            &[],
+        ),
+        (
+            "static members that have moved away",
+            |scene| leave_static_member(scene, 40),
+            &[],
+        ),
+        (
+            "static members that consume the copy",
+            |scene| leave_static_member(scene, 39),
+            &["task group-on-both-clusters"],
         ),
         (
             "an excluded input",

@@ -11,3 +11,4 @@ mod restrictions;
 mod scene;
 mod shared_address;
 mod unmirrored;
+mod waits;

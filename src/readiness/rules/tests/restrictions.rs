@@ -49,7 +49,7 @@ fn set_transaction_timeouts(scene: &mut Scene, source: &str, destination: &str) 
 #[test]
 fn a_failed_acl_sync_blocks_a_switch_only_if_an_application_would_lose_access() {
     let cases: &[Case] = &[
-        ("a working sync", |_| {}, &[]),
+        ("a working sync", |_| {}, &["wait settings-differ"]),
         (
             "a failed sync",
             fail_acl_sync,
@@ -91,7 +91,7 @@ fn a_wide_acl_that_becomes_literal_acls_is_a_note() {
             scene.set_acls(Source, "shop Read *, shop Read g:billing");
             scene.set_acls(Destination, "hr Read audit");
         },
-        &["note acls-narrowed"],
+        &["wait settings-differ", "note acls-narrowed"],
     )];
     assert_cases(before_the_acl_sync, status, cases);
 }

@@ -13,6 +13,7 @@ pub(crate) mod late_start;
 pub(crate) mod partition_counts;
 pub(crate) mod probes;
 pub(crate) mod slow_partitions;
+pub(crate) mod stalls;
 pub(crate) mod topic_findings;
 
 use std::collections::{BTreeMap, BTreeSet};

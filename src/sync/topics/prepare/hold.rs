@@ -34,7 +34,7 @@ use truemirror_wire::error_code::ErrorCode;
 use super::compaction::{note_compaction, note_end_of_compaction};
 use super::hand_over::{take_over, wait_for_take_over};
 use super::overrides;
-use super::privacy::{Existing, protect};
+use super::privacy::{Existing, may_serve, protect};
 use crate::configs::alter::alter;
 use crate::jobs::polls::{PAUSES, Polls};
 use crate::jobs::source_topics::is_same;
@@ -283,6 +283,7 @@ async fn hold(
     Ok(Hold {
         max_message_bytes,
         tombstones_kept: tombstones_kept(&source.effective),
+        may_serve: may_serve(context, topic).await,
     })
 }
 
@@ -430,6 +431,7 @@ async fn wait_for_hold(context: &Context, topic: &Arc<str>) -> Result<Hold, Step
             Ok(Hold {
                 max_message_bytes,
                 tombstones_kept: tombstones_kept(&source.in_force),
+                may_serve: may_serve(context, topic).await,
             })
         }
         LeaderConfigs::NotHeld(cause) => Err(StepError::Waiting(format!(

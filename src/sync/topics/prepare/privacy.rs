@@ -2,7 +2,9 @@
 //! `access::protection` creates the ACLs that prevent this.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::time::timeout;
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::side::BySide;
 use truemirror_domain::topics::drill::is_of_drill;
@@ -11,6 +13,9 @@ use truemirror_kafka::offsets::OffsetKind;
 use crate::access::protection::Starting;
 use crate::topics::context::Context;
 use crate::topics::step_error::StepError;
+
+/// The longest wait for the source's ACLs, which a failover may have to sit out.
+const ACCESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the destination has under the name of the copy.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,4 +70,20 @@ pub(crate) async fn protect(
         return Ok(());
     }
     Err(StepError::Refused(refusal))
+}
+
+/// True if a takeover may serve the records of the topic. Whoever reaches a port without
+/// authentication can fetch them, so that is safe only for a topic that is known to be public.
+pub(super) async fn may_serve(context: &Context, topic: &str) -> bool {
+    let original = context.source.view().prefix().at_source(topic);
+    let Some(takeover) = &context.takeover else {
+        return false;
+    };
+    if takeover.has_authentication() || context.public_topics.matches(original) {
+        return true;
+    }
+
+    let reading = Box::pin(context.requests.source_access(context));
+    let access = timeout(ACCESS_TIMEOUT, reading).await.ok().flatten();
+    access.is_some_and(|access| access.has_nothing_to_hide(topic))
 }

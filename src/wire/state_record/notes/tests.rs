@@ -222,7 +222,8 @@ fn all_examples() -> Vec<(Note, u8)> {
         include: vec!["orders.*".into()],
         exclude: vec!["orders-test".into()],
     });
-    let differences = Note::Differences(crate::differences_record::example());
+    let differences =
+        crate::differences_record::examples().map(|note| (Note::Differences(note), 78));
     let retention = Note::SourceRetention(Retention([("retention.ms".into(), "7".into())].into()));
     let mismatches = Note::ConfigMismatches(vec![ConfigMismatch {
         key: "retention.ms".into(),
@@ -234,11 +235,11 @@ fn all_examples() -> Vec<(Note, u8)> {
 
     numbered
         .chain(stops)
+        .chain(differences)
         .chain(crate::unmirrored_record::examples())
         .chain(early_rescues().map(|rescue| (Note::EarlyRescue(rescue), 88)))
         .chain([
             (selection, 71),
-            (differences, 78),
             (retention, 85),
             (mismatches, 86),
             (Note::ReadFence(vec!["User:shop".into()]), 97),

@@ -50,3 +50,22 @@ async fn expired_offsets_are_filled_without_control_records_if_no_group_reads_th
     assert_eq!(copy.iter().find(|batch| batch.control), None);
     assert_verified(&daemon).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_compacted_topic_gets_no_control_record_by_default() {
+    let lent = plain_pair().await;
+    let topic = unique("old-small");
+    let log = OldLog {
+        start: 0,
+        records: 20,
+        stride: 50,
+    };
+    lent.source.create_topic(&topic, 1, 1, COMPACTED).await;
+    age(lent.source, &[(&topic, log)]).await;
+
+    let mut daemon = crate::support::steps::start(lent.source, lent.destination, &[&topic]);
+    wait_mirroring(&mut [&mut daemon], 1).await;
+    assert_copied(&lent, &topic, log).await;
+    let copy = batches_of_replica(lent.destination, 1, &topic, 0);
+    assert_eq!(copy.iter().find(|batch| batch.control), None);
+}

@@ -6,6 +6,8 @@ use std::ops::Range;
 use super::*;
 use crate::eventually;
 use crate::support::kafka::{ConfigOf, shared_pair};
+use crate::support::operate::{operate, text};
+use crate::support::producer::{Producer, ProducerOptions};
 use crate::support::steps::{self, trim};
 
 const SMALL_SEGMENTS: &[(&str, &str)] = &[("segment.bytes", "1048576")];
@@ -36,6 +38,46 @@ async fn timestamp_lookups_work_after_filling_up_to_the_log_start_and_over_expir
             );
         }
         assert_verified(&daemon).await;
+        end(&mut daemon).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lookups_in_a_transactional_topic_are_exact_with_a_takeover_and_reported_without_one() {
+    let lent = plain_pair().await;
+    let (source, destination) = (lent.source, lent.destination);
+    for has_takeover in [true, false] {
+        let topic = unique("timed-transactions");
+        source.create_topic(&topic, 1, 1, &[]).await;
+        let options = ProducerOptions::default().transactional(&topic);
+        let producer = Producer::new(&source.direct_bootstrap(), &options).await;
+        for first in [0, 10, 20] {
+            producer.begin().await;
+            producer.produce(&topic, 0, &timed(first..first + 10)).await;
+            producer.commit().await;
+        }
+
+        let takeover = if has_takeover {
+            table(destination)
+        } else {
+            String::new()
+        };
+        let file = takeover + &config(&source.bootstrap(), &destination.bootstrap(), &[&topic], "");
+        let mut daemon = Daemon::start(&file);
+        arrives(source, destination, &[&topic]).await;
+        wait_given_back(destination, &topic).await;
+
+        if has_takeover {
+            // Two markers precede the record.
+            assert_eq!(offset_at(destination, &topic, 0, time_of(25)).await, 27);
+        }
+        for command in ["switch", "failover"] {
+            let arguments = [command, "--mirror", "test", "--all", "--dry-run"];
+            let output = operate(&mut daemon, &arguments).await;
+            let printed = text(&output.stdout) + &text(&output.stderr);
+            let is_reported = printed.contains(&format!("lookups by timestamp in topic {topic}"));
+            assert_eq!(is_reported, !has_takeover, "{printed}");
+        }
         end(&mut daemon).await;
     }
 }
