@@ -309,7 +309,7 @@ async fn a_topic_excluded_while_the_daemon_was_down_stays_read_only_until_stoppe
     done(&mut daemon, &stop).await;
     wait_all(&mut daemon, &left, 1, "STOPPED").await;
     wait_retention(destination, &left, "123456789").await;
-    daemon.assert_never_logged("different settings");
+    assert_eq!(daemon.metric("truemirror_config_differs", &[]).await, 0.0);
     end(&mut daemon).await;
 }
 

@@ -263,7 +263,16 @@ async fn a_batch_whose_last_record_was_compacted_away_is_appended_once() {
     as_one_batch(source, &topic, &keyed("abcd")).await;
     produce(source, &topic, 0, &keyed("d")).await;
     cleaned(source, &topic, |found| found[0] == (0, 3, 3)).await;
-    let mut daemon = start(source, destination, &[&topic]);
+
+    // An initial sync would use fillers, and the cleaner would then rewrite the batch.
+    let fill = "[mirror.fill]\nmethod = \"control-records\"";
+    let file = config(
+        &source.bootstrap(),
+        &destination.bootstrap(),
+        &[&topic],
+        fill,
+    );
+    let mut daemon = Daemon::start(&file);
     wait_mirrored(&mut daemon, &topic, 0).await;
     arrives_compacted(source, destination, &topic).await;
     let copied = batches(destination, &topic, 0).await;
