@@ -56,6 +56,14 @@ pub(super) fn commas(mirror: &Mirror, report: &mut CheckReport) {
 mod tests {
     use super::*;
 
+    fn report_of(text: &str) -> CheckReport {
+        let config = truemirror_config::Config::parse("f", text, None).unwrap();
+        let mut report = CheckReport::new("m");
+        variables(&text.parse().unwrap(), &mut report);
+        commas(&config.mirrors[0], &mut report);
+        report
+    }
+
     #[test]
     fn variables_and_commas_get_a_warning_that_names_the_setting() {
         let text = r#"
@@ -70,14 +78,7 @@ source.security = { protocol = "SASL_SSL", sasl_mechanism = "OAUTHBEARER", oauth
 topics.include = ["orders,payments", "x{1,3}"]
 groups.include = "a,b"
 "#;
-        let mut report = CheckReport::new("m");
-        variables(&text.parse().unwrap(), &mut report);
-        commas(
-            &truemirror_config::Config::parse("f", text, None)
-                .unwrap()
-                .mirrors[0],
-            &mut report,
-        );
+        let report = report_of(text);
         let rows = report.rows.iter();
         let rows: Vec<_> = rows.map(|row| (&*row.found, &*row.what_to_do)).collect();
         let wanted = [
@@ -122,14 +123,7 @@ oauth_client_secret_file = "secret"
 oauth_scope = "${SCOPE}"
 oauth_audience = "${AUDIENCE}"
 "#;
-        let mut report = CheckReport::new("m");
-        variables(&text.parse().unwrap(), &mut report);
-        commas(
-            &truemirror_config::Config::parse("f", text, None)
-                .unwrap()
-                .mirrors[0],
-            &mut report,
-        );
+        let report = report_of(text);
 
         let keys = report
             .rows
