@@ -272,8 +272,11 @@ impl FailoverResult {
         was_repaired: bool,
     ) -> bool {
         let has_later_turn = pair_record.turn > record.turn && pair_record.claim.is_none();
-        let has_compared = has_later_turn
-            && (pair_record.is_held() || pair_record.desired == DesiredState::Stopped);
+        // The overrides are applied after the comparison, and a pause does not undo either.
+        let has_overrides =
+            !pair_record.restored_configs.is_empty() && pair_record.recreating.is_none();
+        let has_compared =
+            has_later_turn && (has_overrides || pair_record.desired == DesiredState::Stopped);
         let has_dropped_records = was_repaired && pair_record.rescue_topic.is_none();
         self.loss().records().least == 0 && has_compared && !has_dropped_records
     }
@@ -428,7 +431,17 @@ mod tests {
             rescue_topic: rescue_topic.map(Into::into),
             ..TopicValue::default()
         };
+        let paused = |record| TopicValue {
+            desired: DesiredState::Paused,
+            ..record
+        };
+        let uncompared = TopicValue {
+            restored_configs: Vec::new(),
+            ..pair_record(1, None)
+        };
         for (least_records, pair_record, was_repaired, expected) in [
+            (0, paused(pair_record(1, None)), false, true),
+            (0, paused(uncompared), false, false),
             (0, pair_record(1, None), false, true),
             (0, pair_record(1, Some("rescued")), true, true),
             (0, pair_record(1, None), true, false),
