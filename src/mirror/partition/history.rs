@@ -2,6 +2,7 @@
 //! offsets both logs have in common from each turn. A later failback relies on it. The history also
 //! decides which old records the destination keeps when the source's log start offset advances.
 
+use tokio::time::Instant;
 use tracing::warn;
 use truemirror_coordinator::{Earlier, compaction_notes};
 use truemirror_domain::failback::history::{OwnTurn, behind_stop, stopped_ends};
@@ -11,7 +12,7 @@ use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::throughput::lag::Completeness;
+use truemirror_domain::throughput::lag::{Completeness, UpToDate};
 use truemirror_domain::types::TopicId;
 use truemirror_verify::PartitionHistory;
 use truemirror_verify::alignment::EqualLogs;
@@ -247,6 +248,13 @@ impl Partition {
             self.stop_account = None;
             self.tail = Tail::default();
             self.completeness = Completeness::default();
+
+            // Nothing was due while clients used the topic here. A retry after a failure keeps
+            // its lag, or a partition that fails again and again would never look late.
+            if self.recorded.value().state == PartitionState::Stopped {
+                self.due_since = Instant::now();
+                self.up_to_date = UpToDate::new(None);
+            }
         }
         if let Some(divergence) = write.divergence
             && divergence.offset >= 0

@@ -119,8 +119,8 @@ pub(crate) struct Partition {
     /// The source's log start offset, while the destination must not delete up to it because the
     /// source has a shorter retention than intended.
     ignored_source_start: Option<i64>,
-    /// When the partition was assigned to this process.
-    owned_since: Instant,
+    /// When the partition was assigned to this process, or was mirrored again after a stop.
+    due_since: Instant,
     /// When the destination last had everything up to the source's last stable offset. `None` until
     /// this process has seen such a moment.
     up_to_date: UpToDate<Option<Instant>>,
@@ -195,7 +195,7 @@ impl Partition {
             first_offset: 0,
             kept_below: 0,
             ignored_source_start: None,
-            owned_since: Instant::now(),
+            due_since: Instant::now(),
             up_to_date: UpToDate::new(None),
             completeness: Completeness::default(),
             has_unreplicated_source: false,
@@ -592,9 +592,9 @@ impl Partition {
     }
 
     /// Like `known_lag`, but if this process has never seen the partition caught up, counts from
-    /// when it was assigned the partition.
+    /// `due_since`.
     pub(crate) fn lag(&self, now: Instant) -> Duration {
-        let since = self.up_to_date.at().unwrap_or(self.owned_since);
+        let since = self.up_to_date.at().unwrap_or(self.due_since);
         now.saturating_duration_since(since)
     }
 

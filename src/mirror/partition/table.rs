@@ -100,7 +100,7 @@ impl Partitions {
                 };
                 let config = old.machine.config().clone();
                 let partition = Partition {
-                    owned_since: old.owned_since,
+                    due_since: old.due_since,
                     up_to_date: old.up_to_date,
                     progress: old.progress,
                     ..Partition::new(*key, old.name, topic_ids, config, old.metrics)

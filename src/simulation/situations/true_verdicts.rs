@@ -162,6 +162,32 @@ fn the_lag_is_unknown_after_a_restart_without_the_source() {
 }
 
 #[test]
+fn the_lag_after_a_switch_back_does_not_include_the_time_as_the_active_cluster() {
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.operate(WEST, "switch --to west --yes").await;
+        sleep(Duration::from_mins(30)).await;
+
+        let switch = stage.run(EAST, "switch --to east --yes").await;
+        assert_eq!(switch.exit_code, 0, "{switch:?}");
+        for _ in 0..300 {
+            produce(&stage.east, "orders", 1);
+            let described = stage.run(WEST, "describe --mirror east-to-west --json");
+            let printed = described.await.stdout;
+            for (_, rest) in printed
+                .lines()
+                .filter_map(|line| line.split_once("\"lag_seconds\": "))
+            {
+                let seconds = rest.trim_end_matches(',').parse().unwrap_or(0.0);
+                assert!(seconds < 60.0, "{printed}");
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert!(stage.metric(WEST, "truemirror_lag_seconds") < 2.0);
+    });
+}
+
+#[test]
 fn status_does_not_suggest_a_reverse_mirror_for_prefixed_topics() {
     play(async |stage| {
         start_mirror(stage, "topics.prefix = 'east.'").await;
