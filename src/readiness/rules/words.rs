@@ -74,10 +74,18 @@ pub(crate) fn describe_command(facts: &MirrorFacts<'_>) -> String {
 
 /// The last line of the remedy for a finding that only an operator can dismiss.
 pub(crate) fn dismissal(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> String {
-    format!(
-        "then dismiss this message: {}",
-        topic_command(facts, "recover", topics)
-    )
+    let command = repeatable_command(facts, "recover", topics);
+    format!("then dismiss this message: {command}")
+}
+
+/// Like [`topic_command`] for the first topics, with a line about the others. A switch or failover
+/// must name all of its topics instead, because an application's topics move together.
+pub(crate) fn repeatable_command(
+    facts: &MirrorFacts<'_>,
+    verb: &str,
+    topics: &[Arc<str>],
+) -> String {
+    topic_command(facts, verb, for_command(topics)) + &rest_notice(topics.len())
 }
 
 /// The command line that applies `verb` to these topics of the mirror.

@@ -188,6 +188,37 @@ fn the_lag_after_a_switch_back_does_not_include_the_time_as_the_active_cluster()
 }
 
 #[test]
+fn the_remedy_for_many_topics_names_the_first_twenty_and_then_the_others() {
+    play(async |stage| {
+        let names = Vec::from_iter((10..40).map(|number| format!("orders-{number}")));
+        for name in &names {
+            stage
+                .east
+                .change(|state| state.create_topic(name, 1, Configs::new()));
+        }
+        start_mirror(stage, "").await;
+        stage.east.kill().await;
+        stage.run(INTO_WEST, "failover --all --yes").await;
+
+        let mut counts = Vec::new();
+        while stage.has_finding(INTO_WEST, "shortfall").await {
+            let status = stage.run(INTO_WEST, "status").await.stdout;
+            let (_, rest) = status.split_once("truemirror recover ").unwrap();
+            let flags = rest.lines().next().unwrap();
+            assert_eq!(
+                status.contains("this covers 20 of "),
+                counts.is_empty(),
+                "{status}"
+            );
+
+            counts.push(flags.split(',').count());
+            stage.operate(INTO_WEST, &format!("recover {flags}")).await;
+        }
+        assert_eq!(counts, [20, 12]);
+    });
+}
+
+#[test]
 fn status_does_not_suggest_a_reverse_mirror_for_prefixed_topics() {
     play(async |stage| {
         start_mirror(stage, "topics.prefix = 'east.'").await;

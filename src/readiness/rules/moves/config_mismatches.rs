@@ -11,7 +11,7 @@ use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
 use truemirror_kafka::cluster::tools::quoted;
 
 use crate::facts::mirror::MirrorFacts;
-use crate::rules::words::{TOPICS_IN_COMMAND, in_words, rest_notice, topic_command};
+use crate::rules::words::{TOPICS_IN_COMMAND, in_words, repeatable_command};
 use crate::verdict::{Finding, Severity};
 
 type Mismatches = BTreeMap<Arc<str>, Vec<ConfigMismatch>>;
@@ -102,10 +102,9 @@ fn mismatch_finding(
         );
         remedy.push(correction(facts, topic, mismatches));
     }
-    remedy.extend(rest_notice(topics.len()).lines().skip(1).map(str::to_owned));
     remedy.push(format!(
         "or accept the current values: {}",
-        topic_command(facts, "recover", &topics)
+        repeatable_command(facts, "recover", &topics)
     ));
 
     Some(

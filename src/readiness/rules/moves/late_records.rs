@@ -20,7 +20,7 @@ use super::rescue_topics::rescue_findings;
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::last_command::kind_of_move;
 use crate::rules::unchecked::Unchecked;
-use crate::rules::words::{dismissal, in_command, in_words, topic_command};
+use crate::rules::words::{dismissal, in_command, in_words, repeatable_command};
 use crate::verdict::{Finding, Severity};
 
 const NAMED_PARTITIONS: usize = 20;
@@ -95,7 +95,7 @@ fn late_record_steps(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> String {
 
     let mirror = facts.mirror;
     let names = in_command(topics);
-    let dismiss = topic_command(facts, "recover", topics);
+    let dismiss = repeatable_command(facts, "recover", topics);
     format!(
         "to copy the records to {destination}, run a temporary reverse mirror:\n\
          1. generate its configuration, then edit it to include only these topics: truemirror \

@@ -15,7 +15,7 @@ use super::early_rescues::has_records_to_replay;
 use crate::facts::details::RescuedRecords;
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::unchecked::{Check, Unchecked};
-use crate::rules::words::topic_command;
+use crate::rules::words::repeatable_command;
 use crate::verdict::Finding;
 use crate::verdict::Severity::ActionNeeded;
 
@@ -118,7 +118,7 @@ fn rescue_finding(facts: &MirrorFacts<'_>, rescues: &BTreeMap<Arc<str>, i64>) ->
     let remedy = format!(
         "{}\nor keep them, and dismiss this message: {}",
         replay_step(facts),
-        topic_command(facts, "recover", &Vec::from_iter(rescues.keys().cloned()))
+        repeatable_command(facts, "recover", &Vec::from_iter(rescues.keys().cloned()))
     );
     Finding::new(ActionNeeded, Code::RescueTopic, text, remedy)
 }

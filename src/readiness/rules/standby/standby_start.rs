@@ -17,7 +17,7 @@ use crate::facts::mirror::MirrorFacts;
 use crate::rules::consumers::skips::{Skip, accept_step};
 use crate::rules::deletions::{Deletion, judge_deletion};
 use crate::rules::unchecked::{Check, Unchecked};
-use crate::rules::words::{group_list, in_words, topic_command, topics_of};
+use crate::rules::words::{group_list, in_words, repeatable_command, topics_of};
 use crate::verdict::{Finding, Severity};
 
 const READERS: Check = Check {
@@ -156,7 +156,7 @@ fn start_finding(
             "\nor mirror the topic again from scratch, which leaves it without a standby for a \
              while: {command}\n\
              once it is FAILED, run: {}",
-            topic_command(facts, "recover", &topics)
+            repeatable_command(facts, "recover", &topics)
         ));
     }
     Some(deletion.marking(finding(remedy)))

@@ -8,7 +8,9 @@ use truemirror_domain::reasons::{BlockedRepair, Code, Label, Reason};
 
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::sites::processes::{has_no_process, run_step};
-use crate::rules::words::{describe_command, in_words, topic_command};
+use crate::rules::words::{
+    describe_command, for_command, in_words, repeatable_command, topic_command,
+};
 use crate::verdict::Finding;
 use crate::verdict::Severity::Blocker;
 
@@ -62,7 +64,7 @@ pub(crate) fn failure_finding(
     } else {
         "fix the cause".to_owned()
     };
-    let recovery = topic_command(facts, "recover", topics);
+    let recovery = repeatable_command(facts, "recover", topics);
     let recover = format!("{step}, then retry: {recovery}");
 
     let is_in_production = facts.pairing.is_none() && facts.states.has_moved_topics(facts.mirror);
@@ -84,9 +86,10 @@ pub(crate) fn failure_finding(
         (Some(Code::RepairGivenUp), _) if facts.pairing.is_some() || is_in_production => (
             reason.message(),
             format!(
-                "{step}, then review the records that the repair removes: {recovery} --dry-run\n\
+                "{step}, then review the records that the repair removes: {} --dry-run\n\
                  and approve the repair: {recovery}\n\
-                 or, {keep}"
+                 or, {keep}",
+                topic_command(facts, "recover", for_command(topics))
             ),
         ),
         (Some(code), _) if code.rules().ends_by_repair => (

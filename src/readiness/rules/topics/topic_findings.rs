@@ -23,7 +23,8 @@ use crate::rules::sites::processes::await_mirroring;
 use crate::rules::unmirrored::recreated::replacement_finding;
 use crate::rules::unmirrored::undo::{revived_on, unfinished_undo_finding};
 use crate::rules::words::{
-    TOPICS_IN_COMMAND, for_command, in_command, in_words, rest_notice, topic_command,
+    TOPICS_IN_COMMAND, for_command, in_command, in_words, repeatable_command, rest_notice,
+    topic_command,
 };
 use crate::verdict::Finding;
 use crate::verdict::Severity::{ActionNeeded, Blocker, Note, Wait};
@@ -271,7 +272,7 @@ fn topic_finding(facts: &MirrorFacts<'_>, problem: &Problem, topics: &[Arc<str>]
             let text = format!("{words} {verb} paused");
             let remedy = format!(
                 "resume it first: {}",
-                topic_command(facts, "resume", topics)
+                repeatable_command(facts, "resume", topics)
             );
             Finding::new(Blocker, Code::TopicPaused, text, remedy)
         }

@@ -13,7 +13,7 @@ use super::kept_copies::reason_in_words;
 use crate::facts::mirror::MirrorFacts;
 use crate::facts::situation::TopicNames;
 use crate::rules::sites::processes::await_mirroring;
-use crate::rules::words::{in_words, topic_command};
+use crate::rules::words::{for_command, in_words, repeatable_command, topic_command};
 use crate::verdict::Finding;
 use crate::verdict::Severity::{Blocker, Wait};
 
@@ -84,11 +84,12 @@ fn waiting_copies(
         ));
     }
 
-    let recover = topic_command(facts, "recover", &topics);
     let remedy = format!(
-        "review the old records: {recover} --dry-run\n\
-         and then mirror the new topic: {recover}\n\
+        "review the old records: {} --dry-run\n\
+         and then mirror the new topic: {}\n\
          or, if the deletion was a mistake, use the old records on {destination}: {}",
+        topic_command(facts, "recover", for_command(&topics)),
+        repeatable_command(facts, "recover", &topics),
         topic_command(facts, "failover", &topics)
     );
     Some(Finding::new(Blocker, Code::SourceTopicRecreated, text, remedy).about(topics))
