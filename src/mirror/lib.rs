@@ -228,8 +228,9 @@ impl Mirror {
                 }
                 () = &mut timer => self.fire_timers(),
                 Some(reply) = self.cx.parts.observer_requests.next() => {
+                    let limits = self.limits();
                     // The asking task may have given up.
-                    reply.send(status::observations(&mut self.partitions, &self.cx)).ok();
+                    reply.send(status::observations(&mut self.partitions, &limits, &self.cx)).ok();
                 }
             }
         }

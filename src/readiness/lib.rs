@@ -53,7 +53,6 @@ pub use self::inspector::Inspector;
 pub use self::rules::sites::processes::{
     blocked_command, blocked_stop, cut_off_process, stopped_process,
 };
-pub use self::rules::topics::slow_partitions::slow_partitions;
 pub use self::selected::SwitchVerdict;
 pub use self::topic_losses::TopicLosses;
 pub use self::verdict::{

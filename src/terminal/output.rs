@@ -2,11 +2,10 @@
 //! values, and callers print them.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
-pub use truemirror_domain::names::abridged;
+pub use truemirror_domain::names::{abridged, counted};
 
 /// A table without borders, at most as wide as the terminal. The columns in `right` are aligned to
 /// the right.
@@ -38,12 +37,6 @@ pub fn framed_table(header: &[&str]) -> Table {
 /// keys are not strings, and no command prints such a map.
 pub fn to_json(document: &impl Serialize) -> String {
     serde_json::to_string_pretty(document).unwrap_or_else(|error| error.to_string())
-}
-
-/// Formats a count with its noun: "1 topic", "2 topics".
-pub fn counted<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
-    let ending = if count == N::from(1) { "" } else { "s" };
-    format!("{count} {noun}{ending}")
 }
 
 /// Groups rows by key. Each group is its first row and the remaining rows, and the groups are in

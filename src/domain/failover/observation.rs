@@ -24,7 +24,7 @@ pub struct Observation {
     pub stall: Option<Stall>,
 }
 
-/// Why a partition has made no progress for a minute, or keeps failing.
+/// Why a partition has made no progress for a minute, keeps failing, or cannot catch up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stall {
     pub reason: Arc<Reason>,

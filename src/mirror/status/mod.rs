@@ -105,13 +105,17 @@ pub(super) fn measure(partitions: &mut Partitions, now: Instant, cx: &Context) {
     }
 }
 
-pub(super) fn observations(partitions: &mut Partitions, cx: &Context) -> Observations {
+pub(super) fn observations(
+    partitions: &mut Partitions,
+    limits: &Limits,
+    cx: &Context,
+) -> Observations {
     let now = Instant::now();
     let is_source_reachable = cx.parts.source_contact.view().reachable;
     partitions
         .iter_mut()
         .map(|partition| {
-            let stall = reasons::stall(partition, now, cx);
+            let stall = reasons::stall(partition, limits, now, cx);
             let observation = partition.observe(now, is_source_reachable, stall);
             (partition.name().clone(), observation)
         })

@@ -117,7 +117,12 @@ pub(super) fn status(
     }
 }
 
-pub(super) fn stall(partition: &Partition, now: Instant, cx: &Context) -> Option<Stall> {
+pub(super) fn stall(
+    partition: &Partition,
+    limits: &Limits,
+    now: Instant,
+    cx: &Context,
+) -> Option<Stall> {
     let is_retrying = partition.lifecycle().attempts() > 1 && partition.lag_records() != Some(0);
     if let Some(reason) = partition.last_failure.clone().filter(|_| is_retrying) {
         return Some(Stall {
@@ -126,7 +131,15 @@ pub(super) fn stall(partition: &Partition, now: Instant, cx: &Context) -> Option
         });
     }
     if !partition.stands_still() {
-        return None;
+        let reason = audience::reason(partition, cx)
+            .or_else(|| loss_or_lag_cause(partition, limits, now, cx))
+            .filter(|reason| {
+                reason.is(Code::GroupOnStandby) || reason.is(Code::SlowTransactions)
+            })?;
+        return Some(Stall {
+            reason: reason.into(),
+            needs_operator: false,
+        });
     }
 
     // A coordinator would have aborted a transaction that has been idle for this long.

@@ -47,6 +47,7 @@ use super::topics::failover_loss::{failover_loss, uncopied_partitions};
 use super::topics::initial_sync::{copied_offsets, initial_sync_finding};
 use super::topics::late_start::late_start_finding;
 use super::topics::partition_counts::count_partitions;
+use super::topics::slow_partitions::slow_partitions;
 use super::topics::topic_findings::{selected_only_there, topic_findings};
 use super::unchecked::Unchecked;
 use super::unmirrored::kept_copies::{deleted_topics, kept_copy_findings};
@@ -144,6 +145,7 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
         verdict.uncopied = uncopied_partitions(facts, survey);
     }
 
+    findings.extend(slow_partitions(facts));
     explain_stalls(facts, &mut findings);
     replace_futile_waits(&mut findings);
     findings.retain(|finding| {

@@ -197,6 +197,8 @@ fn the_remedy_for_many_topics_names_the_first_twenty_and_then_the_others() {
                 .change(|state| state.create_topic(name, 1, Configs::new()));
         }
         start_mirror(stage, "").await;
+        stage.edit_configuration(INTO_WEST, r#"["orders", "#, r#"["orders.*", "#);
+        stage.start(INTO_WEST).await;
         stage.east.kill().await;
         stage.run(INTO_WEST, "failover --all --yes").await;
 

@@ -9,9 +9,7 @@ use futures::future::join_all;
 use serde::Serialize;
 use truemirror_domain::reasons::Code;
 use truemirror_preflight::survey;
-use truemirror_readiness::{
-    Depth, Finding, Report, Severity, Verdict, cut_off_process, slow_partitions,
-};
+use truemirror_readiness::{Depth, Finding, Report, Severity, Verdict, cut_off_process};
 use truemirror_terminal::output::to_json;
 
 use super::commit_age;
@@ -21,7 +19,6 @@ use super::roles::{both_active, direction};
 use crate::exit;
 use crate::operate::arguments::StatusArgs;
 use crate::operate::connection::findings::{missing_role, request_report};
-use crate::operate::connection::members::gather;
 use crate::operate::connection::server::{OperateError, ServerArgs};
 use crate::operate::output::console::print;
 use crate::operate::output::paragraphs::findings_text;
@@ -132,9 +129,8 @@ async fn verdicts_of_process(
 /// The report of one process, completed with the facts that only other processes have.
 async fn report_of(args: &StatusArgs, listener: &ServerArgs) -> Result<Report, OperateError> {
     let request = Depth::Lag.request(args.mirror.as_deref(), STATUS_TIMEOUT);
-    let (report, gathered, missing_role) = tokio::join!(
+    let (report, missing_role) = tokio::join!(
         request_report(listener, &request, listener.timeout),
-        tokio::time::timeout(STATUS_TIMEOUT, gather(listener, None)),
         missing_role(listener)
     );
     let mut report = report?;
@@ -145,17 +141,6 @@ async fn report_of(args: &StatusArgs, listener: &ServerArgs) -> Result<Report, O
 
     let leading = verdicts.iter_mut().filter(|verdict| verdict.leads());
     join_all(leading.map(|verdict| commit_age::add(verdict, listener))).await;
-
-    // Only the process that replicates a partition knows why it is slow, so these findings need the
-    // descriptions from all processes.
-    if let Ok(Ok(gathered)) = gathered {
-        for mirror in &gathered.mirrors {
-            let is_same = |verdict: &&mut Verdict| *verdict.mirror == *mirror.mirror_name;
-            if let Some(verdict) = verdicts.iter_mut().find(is_same) {
-                verdict.findings.extend(slow_partitions(mirror));
-            }
-        }
-    }
     Ok(report)
 }
 

@@ -19,16 +19,12 @@ use truemirror_domain::status::JobName;
 use truemirror_domain::types::BrokerId;
 use truemirror_inventory::logs::SourceOffsets;
 use truemirror_kafka::membership::described::DescribedMember;
-use truemirror_wire::mirror_rpc::{
-    DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
-};
 
 use super::scene::{
-    Case, IDS, Scene, assert_cases, labels, orders, process, reading, source_log, status, timed_out,
+    Case, IDS, Scene, assert_cases, orders, process, reading, source_log, status, timed_out,
 };
 use crate::facts::details::RescuedRecords;
 use crate::rules::mirror::inspect;
-use crate::rules::topics::slow_partitions::slow_partitions;
 
 fn in_initial_sync() -> Scene {
     let mut scene = Scene::healthy();
@@ -382,25 +378,4 @@ fn the_mirrored_offset_count_is_unknown_if_a_log_cannot_be_read() {
         scene.set_log(Destination, log);
         assert_eq!(scene.judge(inspect).verdict.copied, expected);
     }
-}
-
-#[test]
-fn a_partition_with_growing_lag_needs_action() {
-    let partition = DescribedMirrorPartition {
-        reason: Some(Reason::new(Code::SlowTransactions, "too many").into()),
-        ..DescribedMirrorPartition::default()
-    };
-    let topic = DescribedMirrorTopic {
-        partitions: vec![partition],
-        ..DescribedMirrorTopic::default()
-    };
-    let mirror = DescribedMirror {
-        topics: vec![topic],
-        ..DescribedMirror::default()
-    };
-
-    assert_eq!(
-        labels(slow_partitions(&mirror).as_slice()),
-        ["task slow-transactions"]
-    );
 }

@@ -2,7 +2,7 @@
 #![cfg(test)]
 
 use truemirror_domain::failover::observation::{Observation, Stall};
-use truemirror_domain::reasons::Reason;
+use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::BySide;
 use truemirror_domain::side::Side::{Destination, Source};
@@ -125,4 +125,27 @@ fn the_finding_about_a_stalled_partition_has_its_cause() {
         text.ends_with("orders-0 makes no progress: the cause"),
         "{text}"
     );
+}
+
+#[test]
+fn a_partition_that_cannot_catch_up_is_reported_with_its_cause() {
+    fn slow_down(scene: &mut Scene, code: Code) {
+        stall(scene, false);
+        let observed = scene.measured.observations.get_mut(&orders()).unwrap();
+        observed.stall.as_mut().unwrap().reason = Reason::new(code, "the cause").into();
+    }
+
+    let cases: &[Case] = &[
+        (
+            "small transactions",
+            |scene| slow_down(scene, Code::SlowTransactions),
+            &["task slow-transactions"],
+        ),
+        (
+            "a subscribed group",
+            |scene| slow_down(scene, Code::GroupOnStandby),
+            &["obstacle group-on-standby"],
+        ),
+    ];
+    assert_cases(Scene::healthy, status, cases);
 }

@@ -1,14 +1,15 @@
 //! The readiness rules for partitions whose lag is growing, or whose initial sync a group is holding
-//! up. Only the process that mirrors a partition knows this, so the input is the description of the
-//! mirror's partitions, merged from all processes.
+//! up. Only the owner of a partition knows this, so the input is its observation.
 
-use truemirror_domain::reasons::{Code, Reason};
-use truemirror_wire::mirror_rpc::DescribedMirror;
+use truemirror_domain::names::counted;
+use truemirror_domain::reasons::Code;
 
+use crate::facts::mirror::MirrorFacts;
+use crate::rules::words::topics_of;
 use crate::verdict::{Finding, Severity};
 
 /// One finding for each cause, with its first partition as an example.
-pub fn slow_partitions(mirror: &DescribedMirror) -> Vec<Finding> {
+pub(crate) fn slow_partitions(facts: &MirrorFacts<'_>) -> Vec<Finding> {
     let causes = [
         (
             Severity::Blocker,
@@ -23,29 +24,19 @@ pub fn slow_partitions(mirror: &DescribedMirror) -> Vec<Finding> {
     ];
 
     let findings = causes.into_iter().filter_map(|(severity, code, fact)| {
-        let slow = partitions_with(mirror, code);
+        let observations = facts.measured.observations.iter();
+        let slow: Vec<_> = observations
+            .filter_map(|(name, observed)| Some((name, &observed.stall.as_ref()?.reason)))
+            .filter(|(_, reason)| reason.is(code))
+            .collect();
+
         let (example, reason) = slow.first()?;
-        let partitions = match slow.len() {
-            1 => "1 partition".to_owned(),
-            count => format!("{count} partitions"),
-        };
-        let text = format!("{fact} {partitions}, such as {example}");
-        Some(Finding::new(severity, code, text, reason.message()))
+        let text = format!(
+            "{fact} {}, such as {example}",
+            counted(slow.len(), "partition")
+        );
+        let topics = topics_of(slow.iter().map(|(name, _)| *name));
+        Some(Finding::new(severity, code, text, reason.message()).about(topics))
     });
     findings.collect()
-}
-
-fn partitions_with(mirror: &DescribedMirror, code: Code) -> Vec<(String, &Reason)> {
-    let mut found = Vec::new();
-    for topic in &mirror.topics {
-        for partition in &topic.partitions {
-            if let Some(reason) = &partition.reason
-                && reason.is(code)
-            {
-                let name = format!("{}-{}", topic.topic_name, partition.partition_index);
-                found.push((name, &**reason));
-            }
-        }
-    }
-    found
 }

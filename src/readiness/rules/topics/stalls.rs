@@ -12,6 +12,7 @@ pub(crate) fn explain_stalls(facts: &MirrorFacts<'_>, findings: &mut [Finding]) 
     let observations = facts.measured.observations.iter();
     let stalls: Vec<_> = observations
         .filter_map(|(name, observed)| Some((name, observed.stall.as_ref()?)))
+        .filter(|(_, stall)| !stall.reason.is(Code::SlowTransactions))
         .collect();
 
     for finding in findings {
