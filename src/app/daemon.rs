@@ -52,7 +52,6 @@ pub struct Daemon {
     pub configs: mpsc::Sender<Config>,
     pub(crate) view: View,
     pub(crate) status: StatusSource,
-    pub(crate) state_error: watch::Receiver<Option<String>>,
     pub(crate) to_peers: Secured,
 }
 
@@ -111,16 +110,18 @@ impl Daemon {
 
         let started_ms = wall_clock_ms();
         let started_at_seconds = u64::try_from(started_ms / 1_000).ok();
+        let (state_error_sender, state_error) = watch::channel(None);
         let view = View {
             mirrors: views,
             this: identity,
             group,
             states,
+            state_error,
             state_partitions: config.state.partitions,
             started_ms,
             inspections,
         };
-        let state_error = startup.start_watches(&view, cluster);
+        startup.start_watches(&view, cluster, state_error_sender);
         let status = view.status_source(started_at_seconds, config);
         startup.start_listener(listener, &view, Arc::clone(&status))?;
 
@@ -130,7 +131,6 @@ impl Daemon {
             configs,
             view,
             status,
-            state_error,
             to_peers: startup.to_peers,
         })
     }
@@ -248,11 +248,14 @@ impl<'a> Startup<'a> {
     }
 
     /// Starts the state topic monitors, the connectivity probes, the periodic readiness checks and
-    /// the logging of role changes. The returned channel holds the reason why the state topic is
-    /// not writable, if any.
-    fn start_watches(&mut self, view: &View, cluster: Cluster) -> watch::Receiver<Option<String>> {
+    /// the logging of role changes. `shown` gets the reason why the state topic is not writable.
+    fn start_watches(
+        &mut self,
+        view: &View,
+        cluster: Cluster,
+        shown: watch::Sender<Option<String>>,
+    ) {
         let destination = &self.config.destination;
-        let (shown, state_error) = watch::channel(None);
         let topic: Arc<str> = self.config.state.topic.as_str().into();
         let watermarks = watch_state_watermarks(view.clone(), cluster.clone(), Arc::clone(&topic));
         let state_watch = StateWatch {
@@ -282,7 +285,6 @@ impl<'a> Startup<'a> {
             let until_stop = self.stop.clone().run_until_cancelled_owned(endless);
             self.parts.spawn(until_stop.map(|_| Ok(())));
         }
-        state_error
     }
 
     fn start_listener(

@@ -135,7 +135,7 @@ fn http_sources(daemon: &Daemon, metrics: &Metrics) -> http::Sources {
         refresh: daemon.view.metrics_refresh(metrics),
         readiness: daemon.view.readiness_source(),
         status: Arc::clone(&daemon.status),
-        state_error: daemon.state_error.clone(),
+        state_error: daemon.view.state_error.clone(),
         applications: page_verdicts::applications_source(daemon.view.clone()),
         verdicts: page_verdicts::source(daemon.view.clone()),
         active: daemon.active_source(),

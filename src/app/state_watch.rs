@@ -1,5 +1,5 @@
 //! Monitors whether the state topic is writable, because a switch or failover would fail otherwise.
-//! Problems are reported in the log, in a metric and on the status page. The `coordinator` crate
+//! Problems are reported in the log, in a metric and in the verdict. The `coordinator` crate
 //! diagnoses the cause.
 
 use std::sync::Arc;

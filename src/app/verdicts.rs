@@ -223,6 +223,7 @@ impl View {
             is_periodic_check: occasion == Occasion::PeriodicCheck,
             has_failed_acl_sync: false,
             is_for_check: false,
+            state_error: self.state_error.borrow().clone(),
             members: self.group.membership().borrow().members.clone(),
             offers: self.group.offers().as_ref().clone(),
         };

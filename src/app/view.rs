@@ -96,6 +96,8 @@ pub(super) struct View {
     pub(super) this: Identity,
     pub(super) group: GroupHandle,
     pub(super) states: Handle,
+    /// Why the state topic is not writable, if it is not.
+    pub(super) state_error: watch::Receiver<Option<String>>,
     /// Configured number of partitions of the state topic.
     pub(super) state_partitions: i32,
     /// When the process started, in milliseconds since 1970.

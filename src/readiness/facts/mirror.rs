@@ -36,6 +36,7 @@ static UNMEASURED: Measured = Measured {
     is_periodic_check: false,
     is_for_check: false,
     has_failed_acl_sync: false,
+    state_error: None,
     members: Vec::new(),
     offers: BTreeMap::new(),
 };

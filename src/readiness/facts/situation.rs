@@ -64,6 +64,8 @@ pub struct Measured {
     pub is_for_check: bool,
     /// The caller has just found that the ACL sync cannot work, even if no job has reported it.
     pub has_failed_acl_sync: bool,
+    /// Why the process cannot write its state topic, with the remedy.
+    pub state_error: Option<String>,
     /// The members of the process's group, as of its last assignment.
     pub members: Vec<Identity>,
     /// What these members have reported then.

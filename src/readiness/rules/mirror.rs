@@ -59,7 +59,7 @@ use crate::Severity;
 use crate::depth::Depth;
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::consumers::control_records::lookup_note;
-use crate::rules::sites::setup::setup_mistakes;
+use crate::rules::sites::setup::{setup_mistakes, unwritable_states};
 use crate::rules::topics::stalls::explain_stalls;
 use crate::topic_losses::TopicLosses;
 use crate::verdict::Severity::Wait;
@@ -118,6 +118,7 @@ pub(crate) fn inspect(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -> Inspecti
     findings.extend(process_findings(facts, &mut unchecked));
     findings.extend(older_process(facts));
     findings.extend(setup_mistakes(facts));
+    findings.extend(unwritable_states(facts));
     findings.extend(conflict_finding(facts));
     findings.extend(changed_prefix(facts));
 

@@ -1,6 +1,6 @@
 //! The readiness rules for mistakes in the setup of a site that would otherwise look like a slow
-//! start: a cluster that cannot create the topics of its coordinators, and processes whose
-//! configurations do not fit each other or the cluster.
+//! start: a cluster that cannot create the topics of its coordinators, a state topic that takes no
+//! writes, and processes whose configurations do not fit each other or the cluster.
 
 use std::collections::BTreeSet;
 
@@ -36,6 +36,14 @@ fn brokers(facts: &MirrorFacts<'_>) -> Option<BTreeSet<BrokerId>> {
     let partitions = topics.flat_map(|topic| topic.partitions.values());
     let replicas = partitions.flat_map(|partition| &partition.replicas);
     Some(replicas.chain(listing.brokers.keys()).copied().collect())
+}
+
+/// Every switch and failover begins with a write to the state topic.
+pub(crate) fn unwritable_states(facts: &MirrorFacts<'_>) -> Option<Finding> {
+    let error = facts.measured.state_error.as_ref()?;
+    let text = format!("on {}, {error}", facts.destination.name());
+    let remedy = "fix the cause before you need a failover, then test it: truemirror check";
+    Some(Finding::new(Blocker, Code::NoCoordinator, text, remedy))
 }
 
 pub(crate) fn setup_mistakes(facts: &MirrorFacts<'_>) -> Vec<Finding> {

@@ -68,6 +68,11 @@ fn a_cause_that_needs_an_operator_is_reported_as_such() {
             &["obstacle log-differs"],
         ),
         (
+            "an unwritable state topic",
+            |scene| scene.measured.state_error = Some("the cause".to_owned()),
+            &["obstacle no-coordinator"],
+        ),
+        (
             "a hidden offsets topic",
             |scene| need_replicas(scene, "offsets.topic"),
             &[],
