@@ -42,6 +42,7 @@ mod move_notes;
 mod read;
 mod rules;
 mod selected;
+mod status;
 mod topic_losses;
 mod utc_time;
 mod verdict;
@@ -54,6 +55,7 @@ pub use self::rules::sites::processes::{
     blocked_command, blocked_stop, cut_off_process, stopped_process,
 };
 pub use self::selected::SwitchVerdict;
+pub use self::status::{Row, Status};
 pub use self::topic_losses::TopicLosses;
 pub use self::verdict::{
     ClusterState, CommandKind, Finding, LastCommand, LossReport, PartitionCounts, Process, Report,

@@ -133,6 +133,10 @@ impl Finding {
         Code::from_name(&self.code).map_or(Rules::BY_SEVERITY, Code::rules)
     }
 
+    pub fn needs_attention(&self) -> bool {
+        self.severity <= Severity::ActionNeeded
+    }
+
     /// True if a switch would be rejected, or would have to wait.
     pub fn blocks_switch(&self) -> bool {
         self.severity <= Severity::Wait
@@ -439,6 +443,11 @@ impl Verdict {
         let is_idle =
             self.topics.is_empty() && clusters.iter().all(|cluster| cluster.active_topics == 0);
         self.is_finished || (is_idle && clusters.iter().any(|cluster| cluster.finished_topics > 0))
+    }
+
+    /// True if the verdict is about `mirror`, or about the mirror in the opposite direction.
+    pub fn is_in_pair_of(&self, mirror: &str) -> bool {
+        self.mirror == mirror || self.pair.as_deref() == Some(mirror)
     }
 
     pub fn has(&self, code: Code) -> bool {

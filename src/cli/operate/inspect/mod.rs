@@ -3,5 +3,4 @@
 pub(super) mod applications;
 mod commit_age;
 pub(super) mod describe;
-mod roles;
 pub(crate) mod status;

@@ -2,25 +2,21 @@
 //! what needs attention. The verdicts come from a running process, or directly from the clusters if
 //! no process responds. This file only presents them and chooses the exit code.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use serde::Serialize;
-use truemirror_domain::reasons::Code;
+use truemirror_host::wall_clock_ms;
 use truemirror_preflight::survey;
-use truemirror_readiness::{Depth, Finding, Report, Severity, Verdict, cut_off_process};
+use truemirror_readiness::{Depth, Finding, Report, Status, Verdict, cut_off_process};
 use truemirror_terminal::output::to_json;
 
 use super::commit_age;
-use super::roles::finished;
-use super::roles::shares;
-use super::roles::{both_active, direction};
 use crate::exit;
 use crate::operate::arguments::StatusArgs;
 use crate::operate::connection::findings::{missing_role, request_report};
 use crate::operate::connection::server::{OperateError, ServerArgs};
 use crate::operate::output::console::print;
+use crate::operate::output::layout::labelled;
 use crate::operate::output::paragraphs::findings_text;
 use crate::operate::output::watch::watch;
 use crate::operate::routing::dead_process;
@@ -32,22 +28,11 @@ const SCREEN_LINES: usize = 30;
 /// A cluster that takes longer than this counts as unreachable.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-#[derive(Serialize)]
-struct Status {
-    /// A switch would work now.
-    ready: bool,
-    /// The clusters that clients use.
-    active: BTreeSet<String>,
-    /// Why the status does not come from a process.
-    process_error: Option<String>,
-    mirrors: Vec<Verdict>,
-}
-
 /// Prints the status, and returns the exit code.
 pub(crate) async fn status(args: &StatusArgs) -> Result<u8, OperateError> {
     let route = Route::new(&args.server, &args.route)?;
     if args.watch {
-        watch(async || Ok(read(args, &route).await?.text())).await?;
+        watch(async || Ok(text(&read(args, &route).await?))).await?;
         return Ok(exit::DONE);
     }
 
@@ -55,10 +40,10 @@ pub(crate) async fn status(args: &StatusArgs) -> Result<u8, OperateError> {
     let text = if args.json {
         to_json(&status) + "\n"
     } else {
-        status.text()
+        text(&status)
     };
     print(&text)?;
-    Ok(status.exit_code())
+    Ok(exit_code(&status))
 }
 
 async fn read(args: &StatusArgs, route: &Route) -> Result<Status, OperateError> {
@@ -73,7 +58,7 @@ async fn read(args: &StatusArgs, route: &Route) -> Result<Status, OperateError> 
     };
 
     if let Some(name) = &args.mirror {
-        verdicts.retain(|verdict| is_in_pair_of(verdict, name));
+        verdicts.retain(|verdict| verdict.is_in_pair_of(name));
     }
     if verdicts.is_empty() {
         return Err(OperateError::no_such_mirror());
@@ -92,11 +77,6 @@ async fn read(args: &StatusArgs, route: &Route) -> Result<Status, OperateError> 
         }
     }
     Ok(Status::new(verdicts, process_error))
-}
-
-/// True if `verdict` is about `mirror` or about the mirror in the opposite direction.
-fn is_in_pair_of(verdict: &Verdict, mirror: &str) -> bool {
-    verdict.mirror == mirror || verdict.pair.as_deref() == Some(mirror)
 }
 
 async fn verdicts_of_process(
@@ -144,114 +124,39 @@ async fn report_of(args: &StatusArgs, listener: &ServerArgs) -> Result<Report, O
     Ok(report)
 }
 
-impl Status {
-    fn new(mut mirrors: Vec<Verdict>, process_error: Option<String>) -> Self {
-        mirrors.sort_by(|left, right| left.mirror.cmp(&right.mirror));
-
-        let ready = mirrors
-            .iter()
-            .filter(|verdict| verdict.leads() || verdict.has(Code::OtherSourceCluster))
-            .all(Verdict::is_ready);
-        let active = mirrors
-            .iter()
-            .flat_map(|verdict| {
-                let clusters = [&verdict.source, &verdict.destination].into_iter();
-                clusters.filter(|cluster| {
-                    cluster.active_topics > 0
-                        || (cluster.finished_topics > 0 && verdict.has_only_finished())
-                })
-            })
-            .map(|cluster| cluster.name.clone())
-            .collect();
-
-        Self {
-            ready,
-            active,
-            process_error,
-            mirrors,
-        }
-    }
-
-    /// The findings of all mirrors, most severe first.
-    fn findings(&self) -> Vec<&Finding> {
-        let mut findings: Vec<_> = self
-            .mirrors
-            .iter()
-            .flat_map(|verdict| {
-                let findings = verdict.findings.iter();
-                findings.filter(move |finding| !follows_from_failure(finding, verdict))
-            })
-            .collect();
-        findings.sort_by_key(|finding| finding.severity);
-        findings
-    }
-
-    fn exit_code(&self) -> u8 {
-        let is_task = |finding: &&Finding| finding.severity <= Severity::ActionNeeded;
-        if !self.ready {
-            exit::FAILED
-        } else if self.findings().iter().any(is_task) {
-            exit::ACTION_NEEDED
-        } else {
-            exit::DONE
-        }
-    }
-
-    fn text(&self) -> String {
-        let mut parts = Vec::new();
-        if let Some(error) = &self.process_error {
-            parts.push(format!(
-                "{error}\nThis status was read directly from the state topics."
-            ));
-        }
-
-        let conflict = self
-            .mirrors
-            .iter()
-            .find(|verdict| verdict.has(Code::Conflict));
-        parts.extend(conflict.map(both_active));
-        let settled = self
-            .mirrors
-            .iter()
-            .filter(|verdict| conflict.is_none_or(|other| !is_in_pair_of(verdict, &other.mirror)));
-        parts.extend(
-            settled
-                .clone()
-                .filter(|verdict| verdict.is_local)
-                .filter_map(shares),
-        );
-        parts.extend(
-            settled
-                .filter(|verdict| verdict.leads() || verdict.pair.is_none())
-                .filter(|verdict| !verdict.has_only_finished())
-                .map(direction),
-        );
-        parts.extend(
-            self.mirrors
-                .iter()
-                .filter(|verdict| verdict.is_local)
-                .filter_map(finished),
-        );
-
-        let summary = parts.join("\n\n");
-        let room = SCREEN_LINES.saturating_sub(summary.lines().count() + 1);
-        parts.push(findings_text(&self.findings(), room));
-        parts.join("\n\n") + "\n"
+fn exit_code(status: &Status) -> u8 {
+    if !status.ready {
+        exit::FAILED
+    } else if status.findings().into_iter().any(Finding::needs_attention) {
+        exit::ACTION_NEEDED
+    } else {
+        exit::DONE
     }
 }
 
-/// Whether `finding` reports an incomplete initial sync that other findings already explain,
-/// because each of its topics has a finding about a failed partition. Such a finding is not shown.
-fn follows_from_failure(finding: &Finding, verdict: &Verdict) -> bool {
-    let is_failed = |topic: &String| {
-        let mut findings = verdict.findings.iter();
-        findings.any(|other| other.is(Code::PartitionFailed) && other.topics.contains(topic))
-    };
-    finding.is(Code::FirstCopy) && finding.topics.iter().all(is_failed)
+fn text(status: &Status) -> String {
+    let mut parts = Vec::new();
+    if let Some(error) = &status.process_error {
+        parts.push(format!(
+            "{error}\nThis status was read directly from the state topics."
+        ));
+    }
+    for rows in status.sections(wall_clock_ms()) {
+        let lines = rows.iter().map(|row| labelled(row.label, &row.text));
+        parts.push(Vec::from_iter(lines).join("\n"));
+    }
+
+    let summary = parts.join("\n\n");
+    let room = SCREEN_LINES.saturating_sub(summary.lines().count() + 1);
+    parts.push(findings_text(&status.findings(), room));
+    parts.join("\n\n") + "\n"
 }
 
 #[cfg(test)]
 mod tests {
+    use truemirror_domain::reasons::Code;
+    use truemirror_readiness::Severity;
+
     use super::*;
 
     #[test]
@@ -271,8 +176,8 @@ mod tests {
                 }],
                 Some("no process".to_owned()),
             );
-            let text = status.text();
-            assert_eq!(status.exit_code(), code);
+            let text = text(&status);
+            assert_eq!(exit_code(&status), code);
             assert!(
                 text.contains(words) && text.lines().count() <= SCREEN_LINES,
                 "{text}"

@@ -1,31 +1,27 @@
-//! Formats the first rows of `truemirror status`: which cluster is active, which is the standby,
-//! whether a switch is ready, and what a failover would lose. All facts come from the mirror's
-//! `Verdict`.
+//! The first rows of the status: which cluster is active, which is the standby, whether a switch is
+//! ready, and what a failover would lose. All facts come from the mirror's `Verdict`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use truemirror_domain::names::counted;
 use truemirror_domain::reasons::Code;
-use truemirror_host::wall_clock_ms;
-use truemirror_readiness::{ClusterState, Finding, LastCommand, Severity, Verdict};
-use truemirror_terminal::output::counted;
 
-use super::commit_age;
-use crate::operate::output::layout::labelled;
+use super::{Row, commit_age, row};
+use crate::verdict::{ClusterState, Finding, LastCommand, Severity, Verdict};
 
 const BLOCKED: &str = "blocked";
 
-pub(crate) fn both_active(verdict: &Verdict) -> String {
-    let rows = [
-        labelled("Active", &format!("{}: CONFLICT", both_clusters(verdict))),
-        labelled("Standby", "none"),
-        labelled("Switch", BLOCKED),
-        labelled("Failover", "would not resolve the conflict"),
-    ];
-    rows.join("\n")
+pub(super) fn both_active(verdict: &Verdict) -> Vec<Row> {
+    vec![
+        row("Active", format!("{}: CONFLICT", both_clusters(verdict))),
+        row("Standby", "none"),
+        row("Switch", BLOCKED),
+        row("Failover", "would not resolve the conflict"),
+    ]
 }
 
 /// The row with the number of active topics on each cluster, if both have some.
-pub(crate) fn shares(verdict: &Verdict) -> Option<String> {
+pub(super) fn shares(verdict: &Verdict) -> Option<Row> {
     let mut clusters = [&verdict.source, &verdict.destination];
     clusters.sort_by_key(|cluster| &cluster.name);
     if clusters.iter().any(|cluster| cluster.active_topics == 0) {
@@ -34,14 +30,14 @@ pub(crate) fn shares(verdict: &Verdict) -> Option<String> {
 
     let [first, second] =
         clusters.map(|cluster| format!("{} active on {}", cluster.active_topics, cluster.name));
-    Some(labelled(
+    Some(row(
         "Topics",
-        &format!("{first}, {second}. To list them: truemirror describe --groups"),
+        format!("{first}, {second}. To list them: truemirror describe --groups"),
     ))
 }
 
 /// The row about the topics whose mirroring was ended with `truemirror finish`.
-pub(crate) fn finished(verdict: &Verdict) -> Option<String> {
+pub(super) fn finished(verdict: &Verdict) -> Option<Row> {
     let clusters = [&verdict.source, &verdict.destination]
         .into_iter()
         .filter(|cluster| cluster.finished_topics > 0);
@@ -63,10 +59,10 @@ pub(crate) fn finished(verdict: &Verdict) -> Option<String> {
             verdict.mirror
         ));
     }
-    (!lines.is_empty()).then(|| labelled("Finished", &lines.join("\n")))
+    (!lines.is_empty()).then(|| row("Finished", lines.join("\n")))
 }
 
-pub(crate) fn direction(verdict: &Verdict) -> String {
+pub(super) fn direction(verdict: &Verdict, now_ms: i64) -> Vec<Row> {
     let Verdict {
         mirror,
         source,
@@ -74,9 +70,9 @@ pub(crate) fn direction(verdict: &Verdict) -> String {
         ..
     } = verdict;
     let active = |cluster, topics| {
-        labelled(
+        row(
             "Active",
-            &format!("{}, {}", with_health(cluster), counted(topics, "topic")),
+            format!("{}, {}", with_health(cluster), counted(topics, "topic")),
         )
     };
     let last = verdict.last_command.as_ref().map(last_command);
@@ -90,12 +86,12 @@ pub(crate) fn direction(verdict: &Verdict) -> String {
         };
         let standby = format!("none: mirror {mirror} is stopped. {failback}");
         rows.push(active(destination, destination.active_topics));
-        rows.push(labelled("Standby", &standby));
+        rows.push(row("Standby", standby));
         rows.extend(last);
     } else if has_unknown_roles(verdict) {
-        rows.push(labelled("Active", "unknown"));
-        rows.push(labelled("Clusters", &both_clusters(verdict)));
-        rows.push(labelled("Switch", BLOCKED));
+        rows.push(row("Active", "unknown"));
+        rows.push(row("Clusters", both_clusters(verdict)));
+        rows.push(row("Switch", BLOCKED));
     } else {
         let standby = match verdict.pair {
             Some(_) => with_health(destination),
@@ -105,13 +101,13 @@ pub(crate) fn direction(verdict: &Verdict) -> String {
             source,
             source.active_topics.max(verdict.topics.len()),
         ));
-        rows.push(labelled("Standby", &standby));
+        rows.push(row("Standby", standby));
         rows.extend(last);
-        rows.push(labelled("Switch", &switch(verdict)));
-        rows.push(labelled("Failover", &failover(verdict)));
-        rows.push(labelled("Groups", &commit_age::in_words(verdict)));
+        rows.push(row("Switch", switch(verdict)));
+        rows.push(row("Failover", failover(verdict, now_ms)));
+        rows.push(row("Groups", commit_age::in_words(verdict)));
     }
-    rows.join("\n")
+    rows
 }
 
 /// Whether it is unknown which cluster of a pair is active. That is so if the state topics that
@@ -134,8 +130,8 @@ fn with_health(cluster: &ClusterState) -> String {
     }
 }
 
-fn last_command(LastCommand { kind, to, time }: &LastCommand) -> String {
-    labelled("Last", &format!("{} to {to} at {time}", kind.name()))
+fn last_command(LastCommand { kind, to, time }: &LastCommand) -> Row {
+    row("Last", format!("{} to {to} at {time}", kind.name()))
 }
 
 fn switch(verdict: &Verdict) -> String {
@@ -157,12 +153,12 @@ fn excludes_all_topics(verdict: &Verdict) -> bool {
 
 /// The Failover row while the standby is unreachable. A site that comes back alone cannot know
 /// whether the other site became active in the meantime.
-fn failover_without_standby(verdict: &Verdict) -> String {
+fn failover_without_standby(verdict: &Verdict, now_ms: i64) -> String {
     let standby = &verdict.destination.name;
     let fact = format!("is not possible while {standby} is unreachable");
 
     match verdict.source.given_name() {
-        Some(_) if has_just_failed_over(verdict) => fact,
+        Some(_) if has_just_failed_over(verdict, now_ms) => fact,
         Some(active) if verdict.pair.is_some() && verdict.source.answers == Some(true) => format!(
             "{fact}\n\
              if {standby} was the active cluster when it went down, run: truemirror failover --to \
@@ -172,8 +168,8 @@ fn failover_without_standby(verdict: &Verdict) -> String {
     }
 }
 
-fn has_just_failed_over(verdict: &Verdict) -> bool {
-    let now = UNIX_EPOCH + Duration::from_millis(wall_clock_ms().unsigned_abs());
+fn has_just_failed_over(verdict: &Verdict, now_ms: i64) -> bool {
+    let now = UNIX_EPOCH + Duration::from_millis(now_ms.unsigned_abs());
     verdict.last_command.as_ref().is_some_and(|last| {
         let is_recent = |time: SystemTime| time + Duration::from_hours(1) > now;
         last.to == verdict.source.name && humantime::parse_rfc3339(&last.time).is_ok_and(is_recent)
@@ -182,10 +178,10 @@ fn has_just_failed_over(verdict: &Verdict) -> bool {
 
 /// The Failover row. It omits the failover command, which the finding about an unreachable cluster
 /// already gives.
-fn failover(verdict: &Verdict) -> String {
+fn failover(verdict: &Verdict, now_ms: i64) -> String {
     let standby = &verdict.destination.name;
     if verdict.destination.answers == Some(false) {
-        return failover_without_standby(verdict);
+        return failover_without_standby(verdict, now_ms);
     }
 
     let loss = match &verdict.loss {
@@ -202,9 +198,8 @@ fn failover(verdict: &Verdict) -> String {
 
 #[cfg(test)]
 mod tests {
-    use truemirror_readiness::CommandKind;
-
     use super::*;
+    use crate::verdict::CommandKind;
 
     /// A healthy pair after a failover to the cluster `us`.
     fn pair() -> Verdict {
@@ -279,7 +274,8 @@ mod tests {
             let mut verdict = pair();
             change(&mut verdict);
 
-            let text = direction(&verdict);
+            let rows = direction(&verdict, i64::from(u32::MAX) * 1_000).into_iter();
+            let text = String::from_iter(rows.map(|row| format!("{:10}{}\n", row.label, row.text)));
             assert!(text.contains(expected), "{expected} in {text}");
         }
     }
