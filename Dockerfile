@@ -14,8 +14,6 @@ WORKDIR /build
 # Without rust-toolchain.toml: the image has the compiler, and the file would install formatter and linter.
 COPY Cargo.toml Cargo.lock ./
 COPY src ./src
-# The status page shows the remedies of this page.
-COPY docs/reference/reasons.md ./docs/reference/reasons.md
 COPY deploy/licenses ./deploy/licenses
 # For the first line of the log, because the build context has no .git: --build-arg TRUEMIRROR_COMMIT=$(git rev-parse HEAD)
 ARG TRUEMIRROR_COMMIT

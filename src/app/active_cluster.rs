@@ -71,7 +71,7 @@ async fn report(view: &View, poll: Poll) -> ActiveReport {
     }
 }
 
-async fn answer(
+pub(crate) async fn answer(
     context: &MirrorContext,
     pairing: &Pairing,
     started_ms: i64,

@@ -10,7 +10,6 @@ mod mirror_tasks;
 mod mirrors;
 mod other_processes;
 mod owners;
-mod page_verdicts;
 mod probes;
 mod reload;
 mod role_log;
@@ -18,6 +17,7 @@ mod service;
 mod signals;
 mod state_watch;
 mod state_watermarks;
+mod status_page;
 mod verdict_watch;
 mod verdicts;
 mod view;
@@ -136,8 +136,9 @@ fn http_sources(daemon: &Daemon, metrics: &Metrics) -> http::Sources {
         readiness: daemon.view.readiness_source(),
         status: Arc::clone(&daemon.status),
         state_error: daemon.view.state_error.clone(),
-        applications: page_verdicts::applications_source(daemon.view.clone()),
-        verdicts: page_verdicts::source(daemon.view.clone()),
+        applications: status_page::applications_source(daemon.view.clone()),
+        verdicts: status_page::verdicts_source(daemon.view.clone()),
+        overview: status_page::overview_source(daemon.view.clone()),
         active: daemon.active_source(),
     }
 }

@@ -40,6 +40,7 @@ truemirror: paths of this endpoint
 /api/v1/history lag and throughput of the last six hours, as JSON
 /api/v1/readiness switch blockers and required actions, as JSON
 /api/v1/applications topics and groups with their clusters, as JSON
+/api/v1/overview the headline of the status page, as JSON
 /api/v1/active  the active cluster of a pair, or of its ?topic=, as JSON
 ";
 
@@ -95,6 +96,7 @@ impl Endpoint {
                 | "/api/v1/history"
                 | "/api/v1/readiness"
                 | "/api/v1/applications"
+                | "/api/v1/overview"
                 | "/api/v1/active"
         );
         if is_known && !matches!(*method, Method::GET | Method::HEAD) {
@@ -117,12 +119,19 @@ impl Endpoint {
                 self.json(headers, move || peers::encode(&responses)).await
             }
             "/api/v1/readiness" => {
-                let json = self.verdicts.read(&self.sources.verdicts).await;
+                let json = self.verdicts.read(&self.sources.verdicts, headers).await;
                 self.json(headers, move || Ok(json.into())).await
             }
             "/api/v1/applications" => {
-                let json = self.applications.read(&self.sources.applications).await;
+                let json = self
+                    .applications
+                    .read(&self.sources.applications, headers)
+                    .await;
                 self.json(headers, move || Ok(json.into())).await
+            }
+            "/api/v1/overview" => {
+                let json = (self.sources.overview)().await;
+                respond(StatusCode::OK, "application/json", json.into())
             }
             "/api/v1/active" => self.active(uri.query(), headers).await,
             "/api/v1/history" => {

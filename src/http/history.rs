@@ -2,7 +2,7 @@
 //! keeps the last six hours in memory, and serves them as the JSON of `/api/v1/history`.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -12,18 +12,15 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::{MirrorStatus, Status};
 
 use super::StatusSource;
-use super::departed_members::{DepartedMembers, MissingJson};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 /// The number of samples in six hours. They take about 100 KiB for each mirror.
 const KEPT_SAMPLES: usize = 1440;
 
-/// The samples of each mirror by name, and the truemirror processes that have left the Kafka group
-/// that they share.
+/// The samples of each mirror by name.
 #[derive(Debug, Default)]
 pub(super) struct History {
     mirrors: Mutex<BTreeMap<String, Series>>,
-    departed: Mutex<DepartedMembers>,
 }
 
 #[derive(Debug, Default)]
@@ -132,19 +129,8 @@ impl History {
         }
     }
 
-    fn departed(&self) -> MutexGuard<'_, DepartedMembers> {
-        self.departed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds one sample for each mirror in `status`, and forgets all other mirrors.
     fn add(&self, status: &Status, now: Instant) {
-        let members = status
-            .group
-            .members
-            .iter()
-            .map(|member| member.sidecar.clone());
-        self.departed().update(members.collect(), now);
-
         let mut series_by_mirror = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
         series_by_mirror.retain(|name, _| status.mirrors.iter().any(|mirror| mirror.name == *name));
         for mirror in &status.mirrors {
@@ -178,7 +164,6 @@ impl History {
         serde_json::to_vec(&HistoryJson {
             interval_seconds: SAMPLE_INTERVAL.as_secs(),
             mirrors: mirrors.collect(),
-            missing_processes: self.departed().missing(now),
         })
     }
 }
@@ -192,7 +177,6 @@ fn rounded(number: f64) -> f64 {
 struct HistoryJson<'h> {
     interval_seconds: u64,
     mirrors: Vec<MirrorJson<'h>>,
-    missing_processes: Vec<MissingJson>,
 }
 
 /// Each list has one entry for each sample.

@@ -3,7 +3,6 @@
 //! requests.
 
 mod access;
-mod departed_members;
 mod endpoint;
 mod history;
 mod page;
@@ -253,6 +252,7 @@ mod tests {
             peers: Arc::new(|| Box::pin(async { Vec::new() })),
             state_error: tokio::sync::watch::channel(None).1,
             verdicts: Arc::new(|| Box::pin(async { br#"{"mirrors":[]}"#.to_vec() })),
+            overview: Arc::new(|| Box::pin(async { b"{}".to_vec() })),
             applications: Arc::new(|| Box::pin(async { b"[]".to_vec() })),
             active: Arc::new(|poll| {
                 Box::pin(async move { serde_json::to_vec(&poll.topic.as_deref()).unwrap() })

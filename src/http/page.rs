@@ -14,30 +14,22 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 use ring::digest::{SHA256, digest};
-use serde_json::json;
-use truemirror_domain::reasons::Code;
-use truemirror_domain::reasons::rules::{LossEffect, OnPage, Rules};
 
 const FRAME: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
 const SCRIPT: &str = concat!(
     include_str!("page/words.js"),
     include_str!("page/commands.js"),
-    include_str!("page/remedies.js"),
     include_str!("page/samples.js"),
     include_str!("page/dom.js"),
     include_str!("page/charts.js"),
-    include_str!("page/verdicts.js"),
-    include_str!("page/news.js"),
-    include_str!("page/clusters.js"),
+    include_str!("page/overview.js"),
     include_str!("page/map.js"),
     include_str!("page/sections.js"),
     include_str!("page/applications.js"),
+    include_str!("page/polling.js"),
     include_str!("page/main.js"),
 );
-/// The manual's table of reason codes, which identify why something fails or waits. The page takes
-/// the remedy for each code from it.
-const FAILURES: &str = include_str!("../../docs/reference/reasons.md");
 
 struct Page {
     document: Bytes,
@@ -45,17 +37,15 @@ struct Page {
 }
 
 static PAGE: LazyLock<Page> = LazyLock::new(|| {
-    let script = constants() + SCRIPT;
     let document = FRAME
         .replace("{{style}}", STYLE)
-        .replace("{{failures}}", FAILURES)
-        .replace("{{script}}", &script);
+        .replace("{{script}}", SCRIPT);
     let hash = |text: &str| BASE64_STANDARD.encode(digest(&SHA256, text.as_bytes()));
     let policy = format!(
         "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; \
          img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
          require-trusted-types-for 'script'; trusted-types 'none'",
-        hash(&script),
+        hash(SCRIPT),
         hash(STYLE)
     );
     Page {
@@ -63,23 +53,6 @@ static PAGE: LazyLock<Page> = LazyLock::new(|| {
         policy,
     }
 });
-
-/// Generates the constants for the script. `CODES` lists the reason codes in each category that the
-/// script handles specially.
-fn constants() -> String {
-    let names = |fits: fn(Rules) -> bool| -> Vec<&str> {
-        let codes = Code::ALL.iter().filter(|code| fits(code.rules()));
-        codes.map(|code| code.name()).collect()
-    };
-    let lists = json!({
-        "repairs": names(|rules| rules.ends_by_repair),
-        "leftOut": names(|rules| rules.loss == LossEffect::LeavesTopicsOut),
-        "offsetsDiffer": names(|rules| rules.offsets_differ),
-        "blockedFills": names(|rules| rules.on_page == OnPage::BlockedFill),
-        "slowFills": names(|rules| matches!(rules.on_page, OnPage::SlowFill | OnPage::BlockedFill)),
-    });
-    format!("const CODES = {lists};\n")
-}
 
 /// True for a browser. Other clients get the list of paths.
 pub(super) fn is_wanted(headers: &HeaderMap) -> bool {
@@ -106,15 +79,14 @@ mod tests {
 
     #[test]
     fn inlined_script_and_style_cannot_break_out_of_their_elements() {
-        let script = constants() + SCRIPT;
-        for part in [STYLE, &script, FAILURES] {
+        for part in [STYLE, SCRIPT] {
             for end in ["</s", "<!--", "{{"] {
                 assert!(!part.contains(end), "{end}");
             }
         }
         let document = std::str::from_utf8(&PAGE.document).unwrap();
         assert!(!document.contains("{{"));
-        for part in [STYLE, &script] {
+        for part in [STYLE, SCRIPT] {
             assert!(
                 document.contains(&format!(">{part}</s")),
                 "the hash is of another text"

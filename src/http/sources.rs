@@ -56,6 +56,8 @@ pub struct Sources {
     pub state_error: watch::Receiver<Option<String>>,
     /// For `/api/v1/readiness`.
     pub verdicts: ReportSource,
+    /// For `/api/v1/overview`. Must end within a second or two.
+    pub overview: ReportSource,
     /// For `/api/v1/applications`.
     pub applications: ReportSource,
     /// For `/api/v1/active`.

@@ -27,8 +27,7 @@
 //!    stops its topics, for example if its last offset sync leaves a doubt or the ACL sync has
 //!    failed (`rules/last_look.rs`).
 //!
-//! `domain/reasons/rules.rs` says what each code means for `check`, `failover`, the log and the
-//! page.
+//! `domain/reasons/rules.rs` says what each code means for `check`, `failover` and the log.
 
 pub mod active;
 pub mod applications;
@@ -39,6 +38,7 @@ pub mod finish;
 mod inspector;
 pub mod loss;
 mod move_notes;
+pub mod overview;
 mod read;
 mod rules;
 mod selected;

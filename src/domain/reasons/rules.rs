@@ -1,5 +1,5 @@
 //! The single table of how each reason code affects the commands (`check`, `switch`, `failover` and
-//! `finish`), the log and the status page. The findings of a verdict have these codes too.
+//! `finish`) and the log. The findings of a verdict have these codes too.
 
 use super::Code;
 
@@ -9,7 +9,6 @@ pub struct Rules {
     pub in_check: InCheck,
     pub in_failover: InFailover,
     pub in_finish: InFinish,
-    pub on_page: OnPage,
     pub loss: LossEffect,
     /// The finding blocks a switch in either direction of a pair.
     pub concerns_both_mirrors: bool,
@@ -79,16 +78,6 @@ pub enum InFinish {
     Blocks,
 }
 
-/// How the status page presents a reason.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnPage {
-    Ordinary,
-    /// Filling offsets that have no records slows mirroring down, and an operator can speed it up.
-    SlowFill,
-    /// Filling offsets that have no records cannot complete without an operator.
-    BlockedFill,
-}
-
 /// The effect of a finding on the data loss that is reported for a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossEffect {
@@ -107,7 +96,6 @@ impl Rules {
         in_check: InCheck::Warns,
         in_failover: InFailover::WarnsIfSwitchIsBlocked,
         in_finish: InFinish::WarnsIfActionNeeded,
-        on_page: OnPage::Ordinary,
         loss: LossEffect::None,
         concerns_both_mirrors: false,
         needs_process: false,
@@ -154,19 +142,14 @@ impl Code {
                 may_need_new_copy: true,
                 ..usual
             },
-            Self::CleanerStuck | Self::GapNotRemoved => Rules {
-                on_page: OnPage::BlockedFill,
-                ..usual
-            },
-            Self::ReplicaHasFillers
+            Self::CleanerStuck
+            | Self::GapNotRemoved
+            | Self::ReplicaHasFillers
             | Self::TakeoverFailed
             | Self::SlowGap
             | Self::SlowHoles
-            | Self::SlowTransactions => Rules {
-                on_page: OnPage::SlowFill,
-                ..usual
-            },
-            Self::Throttled => usual,
+            | Self::SlowTransactions
+            | Self::Throttled => usual,
 
             // Findings about clusters and processes.
             Self::ClusterSilent => Rules {
@@ -331,7 +314,6 @@ impl Code {
                 ..usual
             },
             Self::GroupOnStandby | Self::OffsetsPending => Rules {
-                on_page: OnPage::BlockedFill,
                 stalls_switch: true,
                 is_awaited_by_switch: true,
                 offsets_differ: true,

@@ -9,7 +9,7 @@ use super::commands::{Commands, Scope};
 use crate::reasons::Reason;
 
 /// The steps of a switch, in order. A switch can be aborted (given up) before [`SwitchStep::Stop`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SwitchStep {
     /// Checks states, lag, transactions and permissions.
     #[default]

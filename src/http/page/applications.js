@@ -1,30 +1,35 @@
 // The tables of topics and of groups, each with its cluster. Must not ask for data.
 
-/* exported groupTable, topicRows, topicTable */
-/* global STATES, count, element, groupsOf, isInterrupted, isKnown, lagInWords, lagOf, listInWords, plural, reasonLines, statesInWords, table */
+/* exported groupRows, groupTable, topicRows, topicTable */
+/* global STATES, count, element, groupsOf, isInterrupted, isKnown, lagInWords, lagOf, listInWords, reasonLines, statesInWords, table */
 
 /** @template Row @param {Column<Row>[]} columns @param {Row} row */
 const tableRow = (columns, row) => element("tr", {}, columns.map(([name, kind, cell]) => element("td", { class: kind, "data-label": name }, cell(row))));
 
-/** A table of the first rows, and a button for more. @template Row @param {Column<Row>[]} columns @param {Row[]} rows @param {number} limit @param {(row: Row) => unknown} linesOf */
+/** @param {number} total @param {Limit} limit */
+const moreButton = (total, { table, rows }) => (total > rows ? element("button", { type: "button", "data-more": table }, `Show more: ${count(total - rows)} left`) : null);
+
+/** A table of the first rows, and a button for more. @template Row @param {Column<Row>[]} columns @param {Row[]} rows @param {Limit} limit @param {(row: Row) => unknown} linesOf */
 function limitedTable(columns, rows, limit, linesOf = (row) => tableRow(columns, row)) {
   if (!rows.length) return [];
 
   const head = element("thead", {}, element("tr", {}, columns.map(([name, kind]) => element("th", { class: kind }, name))));
-  const rest = rows.length - limit;
-  return [
-    element("table", {}, head, element("tbody", {}, rows.slice(0, limit).flatMap(linesOf))),
-    rest > 0 ? element("button", { type: "button", "data-more": "" }, `Show more: ${count(rest)} left`) : null,
-  ];
+  return [element("table", {}, head, element("tbody", {}, rows.slice(0, limit.rows).flatMap(linesOf))), moreButton(rows.length, limit)];
 }
 
-/** One row for each topic, with topics that are not well first. @param {Applications[]} applications @param {TopicPartition[]} partitions @param {Verdict[]} verdicts */
-function topicRows(applications, partitions, verdicts) {
+/** The states that findings stand for. Only the standby's site has the states themselves. @type {Record<string, string>} */
+const STATE_OF_CODE = { "partition-failed": "FAILED", "topic-paused": "PAUSED" };
+
+/**
+ * One row for each topic, with problems first.
+ * @param {Applications[]} applications @param {Partition[]} partitions @param {Finding[] | null} findings @param {Verdict[]} verdicts
+ */
+function topicRows(applications, partitions, findings, verdicts) {
   /** @type {Map<string, TopicRow>} */
   const rows = new Map();
   const rowOf = (/** @type {string} */ mirror, /** @type {string} */ name) => {
     const id = `${mirror}/${name}`;
-    const row = rows.get(id) ?? { id, mirror, name, set: [], partitions: [] };
+    const row = rows.get(id) ?? { id, mirror, name, set: [], partitions: [], hasVerdicts: Boolean(findings) };
     rows.set(id, row);
     return row;
   };
@@ -35,19 +40,23 @@ function topicRows(applications, partitions, verdicts) {
   }
   for (const same of groupsOf(partitions, ({ mirror, topic }) => [mirror, topic])) rowOf(same[0].mirror, same[0].topic).partitions = same;
 
-  for (const verdict of verdicts.filter((one) => !one.is_local)) {
-    const blocking = verdict.findings.filter(({ severity }) => severity === "obstacle" || severity === "wait");
-    const unready = new Set(blocking.flatMap(({ topics }) => topics));
-    for (const name of [...(verdict.topics ?? []), ...unready]) {
-      const row = rows.get(`${verdict.pair}/${name}`);
-      if (row) row.otherSite = { name: verdict.destination.name, isReady: !unready.has(name) && !isInterrupted(verdict) };
-    }
+  for (const verdict of verdicts) {
+    const mirror = verdict.is_local ? verdict.mirror : verdict.pair;
+    for (const name of verdict.topics) Object.assign(rows.get(`${mirror}/${name}`) ?? {}, { verdict });
   }
+
+  // The worst finding comes first, and must stay. No two mirrors of a site share a topic.
+  const open = (findings ?? []).filter(({ severity }) => severity !== "note");
+  const worst = new Map(open.flatMap((finding) => finding.topics.map((name) => /** @type {const} */ ([name, finding]))).reverse());
+  for (const row of rows.values()) row.finding = worst.get(row.name);
 
   // Healthy topics keep the order of their names, so that a row does not move under the pointer.
   const order = Object.keys(STATES);
-  const rank = (/** @type {TopicRow} */ row) => row.partitions.reduce((worst, one) => Math.min(worst, order.indexOf(one.state)), order.indexOf("MIRRORING"));
-  return [...rows.values()].sort((a, b) => rank(a) - rank(b));
+  const ranked = [...rows.values()].map((row) => {
+    const states = ["MIRRORING", STATE_OF_CODE[row.finding?.code ?? ""] ?? "MIRRORING", ...row.partitions.map(({ state }) => state)];
+    return { row, ofState: order.findIndex((state) => states.includes(state)), ofFinding: row.finding ? open.indexOf(row.finding) : open.length };
+  });
+  return ranked.sort((a, b) => a.ofState - b.ofState || a.ofFinding - b.ofFinding).map(({ row }) => row);
 }
 
 /** @param {TopicRow} row */
@@ -58,18 +67,27 @@ const partitionIndexes = ({ topic }) => [...new Set(Object.values(topic?.end_off
 
 /** @param {TopicRow} row */
 function copyInWords(row) {
-  if (row.topic?.is_finished) return "finished";
-  if (row.otherSite && !isCopiedHere(row)) {
-    const { name, isReady } = row.otherSite;
-    return isReady ? `mirrored to ${name}` : element("span", { class: "word late" }, `not ready on ${name}`);
-  }
-  if (row.topic?.active && !isCopiedHere(row)) return row.partitions.length ? "moved, no longer mirrored" : "not mirrored";
+  const { topic, verdict, finding, partitions } = row;
+  const state = STATE_OF_CODE[finding?.code ?? ""];
+  if (topic?.is_finished) return "finished";
 
-  const worst = Object.keys(STATES).find((state) => row.partitions.some((one) => one.state === state));
-  return element("span", { class: `word ${worst}` }, statesInWords(row.partitions));
+  if (isCopiedHere(row)) {
+    const worst = Object.keys(STATES).find((state) => partitions.some((one) => one.state === state));
+    return [element("span", { class: `word ${worst}` }, statesInWords(partitions)), finding && !state ? element("span", { class: "late" }, ` [${finding.code}]`) : null];
+  }
+  if (finding) return element("span", { class: `word ${state ?? "late"}` }, state ?? `[${finding.code}]`, verdict && ` on ${verdict.destination.name}`);
+  if (verdict) return isInterrupted(verdict) ? element("span", { class: "word late" }, "not mirroring") : `mirrored to ${verdict.destination.name}`;
+  if (partitions.length) return "moved, no longer mirrored";
+  return row.hasVerdicts ? "not mirrored" : "unknown";
 }
 
-/** This site has no states for a topic that it does not copy, so the table has the ends of both logs. @param {TopicRow} row @param {number} limit */
+/** Only the site that copies a topic measures its lag. @param {TopicRow} row */
+function lagOfTopic(row) {
+  if (isCopiedHere(row)) return lagInWords(lagOf(row.partitions));
+  return row.verdict?.is_local === false ? element("span", { class: "quiet" }, `shown at ${row.verdict.destination.name}`) : "";
+}
+
+/** This site has no states for a topic that it does not copy, so the table has the ends of both logs. @param {TopicRow} row @param {Limit} limit */
 function endsTable(row, limit) {
   /** @type {Column<string>[]} */
   const columns = [["Partition", "figure", (index) => index]];
@@ -79,23 +97,24 @@ function endsTable(row, limit) {
   return limitedTable(columns, partitionIndexes(row), limit);
 }
 
-/** The topic with the id `open` shows its partitions. @param {TopicRow[]} rows @param {string} open @param {number} limit @param {string} [server] */
-function topicTable(rows, open, limit, server) {
+/** The topic with the id `open` shows its partitions. @param {TopicRow[]} rows @param {string} open @param {(table: string) => Limit} limitOf */
+function topicTable(rows, open, limitOf) {
   /** @type {Column<TopicRow>[]} */
   const columns = [
-    ["Topic", "title", ({ id, name }) => element("a", { href: "#", role: "button", "data-open": id, "aria-expanded": String(id === open) }, name)],
+    ["Topic", "title", ({ id, name }) => element("button", { type: "button", "data-open": id, "aria-expanded": String(id === open) }, name)],
     ["Active cluster", "name", ({ topic }) => element("b", {}, topic ? (topic.active ?? "conflict") : "unknown")],
     ["Partitions", "figure", (row) => count(partitionIndexes(row).length || row.partitions.length || null)],
     ["State", "name", copyInWords],
-    ["Lag", "figure", (row) => (isCopiedHere(row) ? lagInWords(lagOf(row.partitions)) : "")],
+    ["Lag", "figure", lagOfTopic],
     ["Moves with", "list", ({ name, set }) => listInWords(set.filter((other) => other !== name), 3)],
   ];
   if (rows.some(({ mirror }) => mirror !== rows[0].mirror)) columns.splice(1, 0, ["Mirror", "name", ({ mirror }) => mirror]);
 
-  return limitedTable(columns, rows, limit, (row) => {
-    if (row.id !== open) return [tableRow(columns, row), ...reasonLines(row.partitions, columns.length, server)];
+  return limitedTable(columns, rows, limitOf("topics"), (row) => {
+    if (row.id !== open) return [tableRow(columns, row), ...reasonLines(row.partitions, columns.length)];
 
-    const partitions = isCopiedHere(row) || !row.topic ? table(row.partitions, limit, server) : endsTable(row, limit);
+    const limit = limitOf("partitions");
+    const partitions = isCopiedHere(row) || !row.topic ? table(row.partitions, limit) : endsTable(row, limit);
     return [tableRow(columns, row), element("tr", { class: "opened" }, element("td", { colspan: String(columns.length) }, partitions))];
   });
 }
@@ -112,17 +131,20 @@ function membersInWords({ members }) {
 /** @param {Group} group */
 const readsOldCluster = ({ topics }) => topics.some(({ active, reads_on }) => reads_on && active !== reads_on);
 
-/** Groups that have not moved with a topic come first. @param {Applications[]} applications @param {(mirror: string, topic: string) => boolean} isWanted @param {number} limit */
-function groupTable(applications, isWanted, limit) {
-  if (!applications.length) return [element("p", { class: "quiet" }, "Loading consumer groups…")];
-
-  const errors = applications.flatMap(({ errors }) => errors);
-  const groups = applications.flatMap(({ mirror, groups }) => groups.filter(({ topics }) => topics.some(({ name }) => isWanted(mirror, name))));
-  groups.sort((a, b) => Number(readsOldCluster(b)) - Number(readsOldCluster(a)));
+/**
+ * A row for each group and topic of which one name is wanted. Groups that have not moved with a topic come first.
+ * @param {Applications[]} applications @param {(name: string) => boolean} isWanted
+ */
+function groupRows(applications, isWanted) {
+  const groups = applications.flatMap(({ groups }) => groups).sort((a, b) => Number(readsOldCluster(b)) - Number(readsOldCluster(a)));
   const rows = groups.flatMap((group) => group.topics.map((topic) => ({ ...topic, group })));
+  return rows.filter(({ name, group }) => isWanted(group.name) || isWanted(name));
+}
 
-  const missing = errors.length ? "unknown" : "none";
-  /** @type {Column<ConsumedTopic & { group: Group }>[]} */
+/** @param {GroupRow[]} rows @param {boolean} hasErrors @param {Limit} limit */
+function groupTable(rows, hasErrors, limit) {
+  const missing = hasErrors ? "unknown" : "none";
+  /** @type {Column<GroupRow>[]} */
   const columns = [
     ["Group", "title", ({ group }) => group.name],
     ["Topic", "list", ({ name }) => name],
@@ -132,9 +154,5 @@ function groupTable(applications, isWanted, limit) {
     ["Offsets on the other cluster", "name", ({ reads_on, behind }) => reads_on && (behind ? `${count(behind)} behind` : isKnown(behind) ? "in sync" : missing)],
     ["Members", "list", ({ group }) => membersInWords(group)],
   ];
-  return [
-    element("p", { class: "quiet" }, plural(groups.length, "group")),
-    ...errors.map((error) => element("p", { class: "late" }, `Groups may be missing: ${error}`)),
-    ...limitedTable(columns, rows, limit),
-  ];
+  return limitedTable(columns, rows, limit);
 }

@@ -1,24 +1,12 @@
-// Finds the commands in reasons and remedies, and completes them for a paste into a shell. Must not touch the document.
+// Finds the commands in reasons and remedies, so that a click can select each. Must not touch the document.
 
-/* exported inParts, serverOf, shapeOf, sharedReason */
-/* global quoted */
-
-/** The address that commands use without `--server`. */
-const DEFAULT_SERVER = "127.0.0.1:9494";
-
-/** The address of this process's listener, if a command must name it. */
-function serverOf(status) {
-  // A command for a pair can belong to either site, and finds its listener in the configuration.
-  if (status.mirrors.some(({ names }) => names.site)) return undefined;
-
-  const address = status.group.members.find((member) => member.sidecar === status.sidecar)?.address;
-  return address === DEFAULT_SERVER ? undefined : address;
-}
+/* exported shapeOf, splitAtCommands */
 
 const SWITCH = "--(?:abandon-source|add|all|alter|cluster|create|delete|describe|dry-run|execute|failed|fence|force|grants|groups|json|list|raise-epochs|remove|reset-offsets|to-earliest|to-latest|verbose|wait|yes)(?![\\w-])";
 /** No value makes a shell run code or a terminal act, because reasons also contain names that any client can choose. */
 const VALUE = String.raw`(?:"User:\$\{[A-Z_]+:\?\}"|\$'(?:[\w.:@/-]|\\\d{3})*'|(?:'[^'\p{Cc}]*'|\\'|[\w.,:@%+=/-])+(?<![.,:]))`;
-const PROGRAM = "truemirror (?:check|delete|describe|failover|finish|pause|plan|recover|replay|resume|run|start|status|stop|switch|verify)|kafka-[a-z-]+\\.sh(?= --)";
+/** The second group of commands is incomplete without options. */
+const PROGRAM = "truemirror (?:check|describe|plan|reverse|run|status|verify)|(?:truemirror (?:delete|failover|finish|pause|recover|replay|resume|start|stop|switch)|kafka-[a-z-]+\\.sh)(?= --)";
 const ARGUMENT = ` (?:${SWITCH}|(?!${SWITCH})--[a-z-]+ (?!--)${VALUE}|--(?:entity-name|group|topic) (?=--)${VALUE}|abort)`;
 /** A command that does not fit up to its end stays text, because a part of a command has another effect. */
 const END = "(?=[.,:;)]*(?:$|\\s))(?![.,:]* --)";
@@ -29,7 +17,7 @@ const END = "(?=[.,:;)]*(?:$|\\s))(?![.,:]* --)";
 const COMMAND = new RegExp(`"(?:[^"\\\\]|\\\\.)*"|^# .*|(?<![\\w-])((?:${PROGRAM})(?:${ARGUMENT})*)${END}`, "gmu");
 
 /** Splits a text. The parts with odd indexes are commands. */
-function split(text) {
+function splitAtCommands(text) {
   const parts = [];
   let from = 0;
   for (const { 1: command, index } of text.matchAll(COMMAND)) {
@@ -40,33 +28,5 @@ function split(text) {
   return [...parts, text.slice(from)];
 }
 
-const option = (name, value) => ` --${name}${value.startsWith("-") ? "=" : " "}${quoted(value)}`;
-
-/** The command with the options that it lacks, or null if `scope` does not have their values. */
-function completed(command, { mirror, topics, server }) {
-  const [program, verb, ...options] = command.split(" ");
-  if (program !== "truemirror") return command;
-  let whole = command;
-  if (!options.length && !["check", "describe", "plan", "run", "status"].includes(verb)) {
-    // These commands move clients or send records, so the page does not choose their topics.
-    if (["delete", "failover", "finish", "replay", "stop", "switch"].includes(verb) || !topics) return null;
-    whole += option("mirror", mirror) + option("topics", topics.join(","));
-  }
-  const readsConfig = ["check", "plan", "replay", "run", "verify"].includes(verb) || options.includes("--config");
-  return server && !readsConfig && !options.includes("--server") ? whole + option("server", server) : whole;
-}
-
-/** A text as strings and `{ command }`s. `scope` has `server`, and may have the `mirror` and the `topics` that the text is about. */
-function inParts(text, scope) {
-  return split(text).map((part, index) => {
-    const command = index % 2 ? completed(part, scope) : null;
-    return command ? { command } : part;
-  });
-}
-
-/** The reason of a partition without the topic in `truemirror recover`, so that several topics can share it. */
-const sharedReason = ({ reason, mirror, topic }) =>
-  reason?.replaceAll(`truemirror recover --mirror ${mirror} --topics ${topic}`, "truemirror recover");
-
 /** Equal for reasons that differ only in their numbers. Numbers in commands count, because each command is needed. */
-const shapeOf = (reason) => split(reason).map((part, index) => (index % 2 ? part : part.replaceAll(/\d+/g, "#"))).join("");
+const shapeOf = (reason) => splitAtCommands(reason).map((part, index) => (index % 2 ? part : part.replaceAll(/\d+/g, "#"))).join("");

@@ -24,16 +24,7 @@ const pasteable = (command) =>
 /** A gap parts the lines of a text, because on a phone each of them wraps. */
 const inLines = (text) => text.split("\n").flatMap((line, index) => (index ? [element("span", { class: "gap" }), line] : [line]));
 
-/** A reason, with its commands completed for `scope`. */
-const withCommands = (text, scope) => inParts(text, scope).flatMap((part) => (part.command ? pasteable(part.command) : inLines(part)));
-
-/** Text in which backticks mark commands and other code. */
-const marked = (text, scope) =>
-  text.split("`").flatMap((part, index) => {
-    if (index % 2 === 0) return inLines(part);
-    const [before, found, after] = inParts(part, scope);
-    return found?.command && !before && !after ? pasteable(found.command) : element("code", {}, part);
-  });
+const withCommands = (text) => splitAtCommands(text).flatMap((part, index) => (index % 2 ? pasteable(part) : inLines(part)));
 
 /** Makes the children of `at` equal to `wanted`. Equal nodes stay, so that selected text and the focus stay. */
 function show(at, ...wanted) {

@@ -1,20 +1,44 @@
-// Asks for the status, keeps the reader's choices in the address, and shows both. Must not change anything but the page.
+// Keeps the reader's choices in the address, and shows the current data with them. Must not change anything but the page.
 
 const at = (id) => document.getElementById(id);
-const remedies = readRemedies(at("failures").textContent);
+const quiet = (words) => element("p", { class: "quiet" }, words);
 
-const LOADING = at("news").textContent;
-
-/** The reader's choices; links carry them. */
+/** The reader's choices; links carry them. `topic` is the filter, which also finds groups. */
 const choices = { topic: "", state: "", open: "", partition: "", hours: 6 };
+/** The rows that "Show more" has added, by table. */
+const added = {};
 let [status, partitions, histories, observed] = [null, [], new Map(), new Map()];
-/** The server's time, and the time of its last answer here. */
-let [now, heardAt, trouble] = [Date.now(), null, ""];
-const isPhone = () => innerWidth <= 640;
-let [listed, cursor, plan, shown] = [isPhone() ? 5 : 20, null, null, []];
+let [cursor, plan, shown, historyAt] = [null, null, [], -Infinity];
 
-let [verdicts, verdictsDue, isLoading] = [[], 0, true];
-let [applications, applicationsDue] = [[], 0];
+const figures = { read: readFigures, pauses: [2000, 20000] };
+const readiness = { read: readVerdicts, pauses: [3000, 15000], isInTitle: true };
+const applications = { read: () => ask("applications"), pauses: [5000, 30000] };
+
+async function readFigures() {
+  const answer = await ask("status");
+  const arrived = Date.now();
+  answer.peers = answer.group.members.length > 1 ? await ask("peers") : [];
+  if (arrived - historyAt > 15000) {
+    const { mirrors } = await ask("history");
+    [histories, historyAt] = [new Map(mirrors.map((one) => [one.name, { ...one, time: Date.now() }])), arrived];
+  }
+
+  for (const mirror of answer.mirrors) mirror.names = namesOf(mirror, link.overview.pictures);
+  const all = partitionsOf(answer);
+  const here = (name) => all.filter((one) => one.mirror === name && one.owner === answer.sidecar);
+  observed = new Map(answer.mirrors.map(({ name }) => [name, observe(observed.get(name), here(name), answer.started_at_seconds, arrived)]));
+  figures.pauses[0] = Math.max(2000, 2 * all.length);
+
+  // The headline must not keep telling of states that the tables no longer have.
+  if (status && statesInWords(all) !== statesInWords(partitions)) readiness.due = Math.min(readiness.due ?? 0, Date.now());
+  return { status: answer, partitions: all };
+}
+
+async function readVerdicts() {
+  const before = currentReply(readiness);
+  const report = await ask("readiness");
+  return { ...report, mirrors: withRates(report.mirrors, before?.value?.mirrors ?? [], (Date.now() - before?.at) / 1000) };
+}
 
 function readAddress() {
   const given = new URLSearchParams(location.hash.slice(1));
@@ -32,70 +56,116 @@ function choose(changes) {
   render();
 }
 
-const isWanted = (mirror, topic) => `${mirror}/${topic}`.toLowerCase().includes(choices.topic.toLowerCase());
+const filter = () => choices.topic.trim().toLowerCase();
+const isWanted = (name) => name.toLowerCase().includes(filter());
 
-/** Old figures are never shown as those of now. */
-function renderAge() {
-  const silence = heardAt === null ? null : (Date.now() - heardAt) / 1000;
-  const isOld = Boolean(trouble) || silence > 30;
-  document.body.classList.toggle("old", isOld && status !== null);
-  const words = !isOld ? (status ? "live" : "") : status ? `disconnected for ${duration(silence)}` : "disconnected";
-  show(at("age"), words);
-  const told = `${trouble || "no response"}.${status ? ` The figures below are from ${clock(heardAt)}.` : ""}`;
-  show(at("trouble"), isOld ? element("p", { class: "bad" }, `This page cannot reach truemirror: ${told}`) : null);
-  if (!status) show(at("news"), isOld || !at("login").hidden ? null : LOADING);
+/** The rows of a table. A filter shows few at first, so that the results of both tables fit on the screen. */
+const limitOf = (table) => ({ table, rows: (innerWidth <= 640 || filter() ? 5 : 20) + (added[table] ?? 0) });
+
+/** The words in place of a part that has no current data. */
+function absence(part, subject) {
+  const error = currentReply(part)?.error;
+  if (error) return quiet(`This page cannot get ${subject}: ${error}.`);
+  return quiet(link.trouble ? "Unknown." : `Waiting for ${subject}…`);
 }
 
 function render() {
-  renderAge();
-  if (!status) return;
-  const all = partitions;
-  const wanted = all.filter((one) => isWanted(one.mirror, one.topic));
-  shown = choices.state ? wanted.filter((one) => one.state === choices.state) : wanted;
-  const obstacles = [...obstaclesOf(status, all, now, remedies, verdicts), ...findingsOf(verdicts)];
-  const health = healthOf(status, all, verdicts, obstacles);
-  const news = isLoading ? LOADING : worstNews(verdicts, all, obstacles.length);
-  const site = status.mirrors[0]?.names.site;
-  const atSite = site ? ` at ${site}` : "";
-  document.body.dataset.health = health;
-  document.title = `${health === "bad" ? "! " : ""}${news} truemirror${atSite || ` ${status.sidecar}`}`;
-  show(at("site"), `truemirror${atSite}`);
-  show(at("process"), `process ${status.sidecar}, version ${status.version}`);
-  show(at("news"), news);
-  show(at("last-command"), lastCommandsInWords(verdicts, now));
-  show(at("clusters"), pictures(verdicts, all));
-  show(at("headline"), headline(all, status, verdicts));
-  const server = serverOf(status);
-  show(at("notes"), notes(all, server), standingFences(status, all, server), otherPages(verdicts));
-  const unreported = all.filter((one) => one.state === "FAILED" && !isExplained(verdicts, one));
-  show(at("to-do"), toDo(unreported, obstacles, remedies, server) ?? element("p", { class: "quiet" }, isLoading ? LOADING : "No action needed."), noteList(verdicts, server));
+  const report = currentReply(readiness)?.value;
+  const overview = report?.overview ?? link.overview;
+  ({ status, partitions } = currentReply(figures)?.value ?? { status: null, partitions: [] });
 
-  const hasNoCopy = standsBy(status, all);
-  for (const part of document.querySelectorAll("[data-of-copy]")) part.hidden = hasNoCopy;
-  renderMirrors();
+  at("login").hidden = !link.needsToken;
+  show(at("refused"), sessionStorage.getItem("token") ? "Invalid token." : null);
+  at("data").hidden = !overview;
+  renderHeadline(overview);
+  if (!overview) return;
+
+  const verdicts = report?.mirrors ?? [];
+  document.body.classList.toggle("filtered", Boolean(filter()));
+  renderOverview(overview, verdicts);
+  renderTables(overview.findings, verdicts);
+  renderFigures();
+}
+
+/** A page without its process says nothing about the clusters. */
+function renderHeadline(overview) {
+  const isStale = Boolean(link.trouble);
+  const lost = link.needsToken ? "This page needs a token." : "This page cannot reach truemirror.";
+  const headline = isStale ? lost : (overview?.headline ?? "Loading…");
+  const sites = new Set(overview?.pictures.map(({ clusters: [, [destination]] }) => destination));
+  const name = sites.size === 1 ? `truemirror at ${[...sites]}` : "truemirror";
+
+  document.body.dataset.health = isStale ? "stale" : (overview?.tone ?? "unknown");
+  document.title = `${isStale || overview?.tone === "bad" ? "! " : ""}${headline} ${name}`;
+  show(at("site"), name);
+  show(at("news"), headline);
+  show(at("age"), !isStale ? overview && "live" : overview ? `disconnected for ${duration((Date.now() - link.heardAt) / 1000)}` : "disconnected");
+
+  const since = overview ? ` Everything below is from ${clock(link.heardAt, "2-digit")}, and may no longer be true.` : "";
+  show(at("trouble"), isStale && (overview || !link.needsToken) ? element("p", {}, `The last request has failed: ${link.trouble}.${since}`) : null);
+}
+
+function renderOverview(overview, verdicts) {
+  const { findings } = overview;
+  const unknown = (cause) => element("p", {}, withCommands(`Unknown, because ${cause}. To find out, run: truemirror status`));
+  const error = currentReply(readiness)?.error;
+  const items = actionItems(findings ?? []);
+
+  let notice = items ? null : quiet("No action needed.");
+  if (link.trouble) notice = unknown("this page has lost its process");
+  else if (error) notice = unknown(`the request for the verdict has failed (${error})`);
+  else if (!findings) notice = quiet("Unknown until truemirror has checked the clusters.");
+
+  show(at("clusters"), overview.pictures.map((one) => picture(one, verdicts)));
+  show(at("to-do"), notice, items, noteList(findings ?? []));
+  show(at("rows"), statusRows(overview));
+  show(at("notes"), standingFences(status?.mirrors ?? []), otherPages(verdicts));
+}
+
+function renderTables(findings, verdicts) {
+  const listed = currentReply(applications)?.value;
+  const topics = topicRows(listed ?? [], partitions, findings, verdicts).filter(({ name }) => isWanted(name));
+  const groups = groupRows(listed ?? [], isWanted);
+  const none = (noun) => quiet(filter() ? `No ${noun} matches the filter.` : `There is no ${noun}.`);
+
+  const wanted = partitions.filter((one) => isWanted(one.topic));
+  shown = choices.state ? wanted.filter((one) => one.state === choices.state) : wanted;
+  const rows = choices.state && shown.length ? table(shown, limitOf("partitions")) : topicTable(topics, choices.open, limitOf);
+  show(at("partitions"), rows.length ? rows : listed ? none("topic") : absence(applications, "the topics"));
+
+  const errors = listed?.flatMap(({ errors }) => errors) ?? [];
+  const warnings = errors.map((error) => element("p", { class: "late" }, `Groups may be missing: ${error}`));
+  const found = groupTable(groups, errors.length > 0, limitOf("groups"));
+  show(at("groups"), warnings, found.length ? found : listed ? none("group") : absence(applications, "the consumer groups"));
+
+  const groupCount = new Set(groups.map(({ group }) => group)).size;
+  show(at("summary"), filter() ? `The filter finds ${plural(topics.length, "topic")}${listed ? ` and ${plural(groupCount, "group")}` : ""}.` : null);
+  show(at("legend"), legend(wanted, choices.state));
+  show(at("transactions"), transactions(wanted, link.now));
+}
+
+function renderFigures() {
+  for (const part of document.querySelectorAll("[data-of-copy]")) part.hidden = !partitions.length;
   // Both choices show the same in the first hour.
-  at("hours").hidden = !lagOf(all).partitions || ![...histories.values()].some((one) => one.age_seconds[0] > 3600);
+  at("hours").hidden = !lagOf(partitions).partitions || ![...histories.values()].some((one) => one.age_seconds[0] > 3600);
   for (const button of document.querySelectorAll("[data-hours]")) {
     button.setAttribute("aria-pressed", String(Number(button.dataset.hours) === choices.hours));
   }
+  renderMirrors();
+  show(at("processes"), status ? processes(status, partitions) : absence(figures, "the processes"));
+  if (!status) return;
 
-  show(at("summary"), choices.topic ? `Showing ${count(wanted.length)} of ${plural(all.length, "partition")}` : null);
-  show(at("legend"), legend(wanted, choices.state));
+  const selected = partitions.find((one) => one.id === choices.partition);
   plan = layout(shown, at("map").clientWidth - 4);
+  show(at("process"), `process ${status.sidecar}, version ${status.version}`);
   show(at("map"), shown.length ? map(shown, plan, choices.partition) : null);
-  const selected = all.find((one) => one.id === choices.partition);
-  show(at("selected"), selected ? details(selected, status, remedies, now) : null);
-  const topics = topicRows(applications, all, verdicts).filter((row) => isWanted(row.mirror, row.name));
-  show(at("partitions"), choices.state && !hasNoCopy ? table(shown, listed, server) : topicTable(topics, choices.open, listed, server));
-  show(at("groups"), groupTable(applications, isWanted, listed));
-  show(at("transactions"), transactions(wanted, now, server));
+  show(at("selected"), selected ? details(selected, status, link.now) : null);
   show(at("held"), heldTopics(status, isWanted));
-  show(at("processes-title"), `Processes${atSite}`);
-  show(at("processes"), processes(status, all));
 }
 
 function renderMirrors() {
   const width = at("mirrors").clientWidth;
+  const { now, heardAt } = link;
   const look = { hours: choices.hours, now, width: width > 700 ? Math.floor((width - 32) / 2) : width };
   const section = (mirror) => {
     const age = cursor?.mirror === mirror.name ? cursor.age : null;
@@ -103,108 +173,32 @@ function renderMirrors() {
     const samples = recorded && samplesOf(recorded, observed.get(mirror.name), heardAt);
     return mirrorSection(mirror, status, partitions, samples, { ...look, cursor: age }, now);
   };
-  show(at("mirrors"), status.mirrors.filter((mirror) => !isIdle(mirror, partitions)).map(section));
+  show(at("mirrors"), status?.mirrors.filter((mirror) => !isIdle(mirror, partitions)).map(section));
 }
 
-/** The answer as JSON, or null if it needs the token. */
-async function ask(path) {
-  const token = sessionStorage.getItem("token");
-  const headers = token ? { Authorization: `Bearer ${token}` } : {};
-  const response = await fetch(path, { headers, cache: "no-store", signal: AbortSignal.timeout(15000) });
-  at("login").hidden = response.status !== 401;
-  if (response.status === 401) {
-    show(at("refused"), token ? "Invalid token." : null);
-    return null;
-  }
-  if (!response.ok) throw new Error(`HTTP ${response.status}`);
-  now = Date.parse(response.headers.get("date")) || Date.now();
-  return response.json();
-}
-
-let [historyAt, missing, timer] = [-Infinity, [], null];
-
-/** Only the verdicts have the names of the clusters, and they arrive before or after the status. */
-function takeStatus(answer) {
-  for (const mirror of answer.mirrors) mirror.names = namesOf(mirror.name, verdicts);
-  partitions = partitionsOf(answer);
-  status = answer;
-}
-
-/** A silent cluster delays the verdicts, so the other figures do not wait for them. */
-async function pollVerdicts() {
-  const begun = performance.now();
-  if (begun < verdictsDue) return;
-  verdictsDue = Infinity;
-  const report = await ask("api/v1/readiness").catch(() => null);
-  verdicts = withRates(report?.mirrors ?? [], verdicts, begun);
-  isLoading = false;
-  verdictsDue = begun + Math.min(15000, Math.max(3000, 10 * (performance.now() - begun)));
-  if (status) takeStatus(status);
-  render();
-}
-
-/** This reads all groups of both clusters, so it is asked least often. */
-async function pollApplications() {
-  const begun = performance.now();
-  if (begun < applicationsDue) return;
-  applicationsDue = Infinity;
-  applications = (await ask("api/v1/applications").catch(() => null)) ?? [];
-  applicationsDue = begun + Math.min(30000, Math.max(5000, 20 * (performance.now() - begun)));
-  render();
-}
-
-async function poll() {
-  clearTimeout(timer);
-  const begun = performance.now();
-  try {
-    const answer = await ask("api/v1/status");
-    if (answer) {
-      const arrived = Date.now();
-      pollVerdicts();
-      if (begun - historyAt > 15000) {
-        const found = await ask("api/v1/history");
-        histories = new Map(found.mirrors.map((one) => [one.name, { ...one, time: Date.now() }]));
-        [historyAt, missing] = [begun, found.missing_processes];
-      }
-      answer.missing = missing;
-      answer.peers = answer.group.members.length > 1 ? await ask("api/v1/peers") : [];
-      takeStatus(answer);
-      [heardAt, trouble] = [Date.now(), ""];
-      const here = (name) => partitions.filter((one) => one.mirror === name && one.owner === status.sidecar);
-      observed = new Map(status.mirrors.map(({ name }) => [name, observe(observed.get(name), here(name), status.started_at_seconds, arrived)]));
-    }
-  } catch (error) {
-    trouble = error.message;
-  }
-  render();
-  // A slow line or a large cluster is asked less often. Nobody looks at a hidden page.
-  const pause = Math.min(20000, Math.max(2000, 2 * partitions.length, 10 * (performance.now() - begun)));
-  clearTimeout(timer);
-  if (!document.hidden && at("login").hidden) timer = setTimeout(poll, pause);
-  // This large response comes last, so that it does not delay the status or lengthen the pause.
-  if (status && at("login").hidden) pollApplications();
-}
-
-document.addEventListener("visibilitychange", () => document.hidden || poll());
 addEventListener("hashchange", () => (readAddress(), render()));
 addEventListener("resize", render);
 at("topic").addEventListener("input", (event) => choose({ topic: event.target.value }));
 at("login").addEventListener("submit", (event) => {
   event.preventDefault();
-  sessionStorage.setItem("token", at("token").value.trim());
+  saveToken(at("token").value.trim());
   at("token").value = "";
-  poll();
 });
+
+/** The button goes away with the last rows, and leaves the focus to their table. */
+function showMore(table, button) {
+  const holder = button.closest(".wide");
+  added[table] = (added[table] ?? 0) + 100;
+  render();
+  if (!button.isConnected) holder.focus({ preventScroll: true });
+}
 
 document.addEventListener("click", (event) => {
   const { state, open, partition, hours, more } = event.target.closest("[data-state],[data-open],[data-partition],[data-hours],[data-more]")?.dataset ?? {};
   if (state) choose({ state: choices.state === state ? "" : state });
   if (hours) choose({ hours: Number(hours) });
-  if (more !== undefined) (listed += 100, render());
-  if (open) {
-    event.preventDefault();
-    choose({ open: choices.open === open ? "" : open });
-  }
+  if (open) choose({ open: choices.open === open ? "" : open });
+  if (more) showMore(more, event.target);
   if (partition) {
     event.preventDefault();
     choose({ partition });
@@ -244,6 +238,5 @@ at("mirrors").addEventListener("keydown", (event) => {
   point(event.target, ({ dataset: { span } }, age) => Math.min(span, Math.max(0, age + (step * span) / 60)));
 });
 
-setInterval(renderAge, 5000);
 readAddress();
-poll();
+keepPolling([figures, readiness, applications], render);

@@ -1,117 +1,19 @@
 // The parts of the page, each made of a status and of the reader's choices. Must not ask for data nor keep any.
 
-/** The line below the picture: whether it mirrors, and the loss of a failover now. */
-function headline(partitions, status, verdicts) {
-  // The summary of a pair stands in for the picture and the findings until they arrive.
-  const pairs = verdicts.length ? otherSiteInWords(verdicts) : status.mirrors.map(({ pair }) => pair?.summary);
-  const copying = standsBy(status, partitions) || areFinished(verdicts) ? "" : mirrorsInWords(partitions);
-  return [copying, ...pairs, lossInWords(verdicts)].filter(Boolean).join(" ");
-}
-
-/** The colour of the page. It is green only if each direction that should copy is known to do so. */
-function healthOf(status, partitions, verdicts, obstacles) {
-  if (obstacles.some((one) => one.isBad) || partitions.some((one) => one.state === "FAILED" && !isUnderRepair(one))) return "bad";
-
-  const copying = verdicts.filter(leads);
-  const tones = copying.map((one) => flowOf(one, partitions).tone);
-  const isBehind = tones.some((tone) => tone !== "good" && tone !== "unsure") || copying.some(hasOldCommits);
-  const isUnwell = partitions.some((one) => !one.mirrors && one.state !== "STOPPED") || status.mirrors.some(({ pair }) => pair && !pair.well);
-  if (obstacles.length || isBehind || isUnwell) return "warn";
-
-  const hasTopics = verdicts.some(({ source, destination }) => source.active_topics + destination.active_topics > 0);
-  if (areFinished(verdicts)) return "good";
-  return !hasTopics || tones.includes("unsure") || copying.some(lacksCommitAge) ? "unsure" : "good";
-}
-
-/** Figures that this line leaves out. */
-function notes(partitions, server) {
-  const { undecided } = lagOf(partitions);
-  const failed = partitions.find((one) => one.state === "FAILED" && !isUnderRepair(one));
-  return [
-    undecided ? element("p", {}, `${plural(undecided, "more record")} held back by open transactions.`) : null,
-    failed
-      ? element("p", {}, marked(`A FAILED partition is also missing all records since it failed. To count them, run: \`truemirror failover --dry-run ${failed.names.flags}\``, { server }))
-      : null,
-  ];
-}
-
-/** The write fence of moved topics is meant to stay, so it is no task. */
-const standingFences = (status, partitions, server) =>
-  status.mirrors
-    .filter((mirror) => mirror.write_fence && hasMovedTopics(mirror, partitions))
-    .map((mirror) => element("details", {}, element("summary", {}, `A write fence is set on ${mirror.names.source}`), withCommands(mirror.write_fence, { server })));
+const standingFences = (mirrors) =>
+  mirrors
+    .filter((mirror) => mirror.write_fence)
+    .map((mirror) => element("details", {}, element("summary", {}, `A write fence is set on ${mirror.names.source}`), withCommands(mirror.write_fence)));
 
 /** At most so many entries of a list that can have thousands. */
 const LISTED = 20;
 
 const more = (all) => (all.length > LISTED ? element("li", {}, `${count(all.length - LISTED)} more`) : null);
 
-/** The work of the operator: failures with their remedies first. */
-function toDo(partitions, obstacles, remedies, server) {
-  const failures = failuresOf(partitions, remedies);
-  const order = [...obstacles.filter((one) => one.isBad), null, ...obstacles.filter((one) => !one.isBad)];
-  const entries = order.flatMap((one) => (one ? [obstacle(one, server)] : [...failures.slice(0, LISTED).map((one) => failure(one, server)), more(failures)]));
-  const isNothing = !failures.length && !obstacles.length;
-  return isNothing ? null : element("ul", { class: "entries" }, entries);
-}
-
-/** A remedy in which backticks mark commands. No full stop follows a command. */
-const remedyLine = (remedy, scope) => element("p", { class: "reason" }, element("b", {}, "What to do: "), marked(remedy, scope), remedy.endsWith("`") ? "" : ".");
-
-function obstacle({ title, words, remedy, plainRemedy, isBad, about }, server) {
-  const scope = { ...about, server };
-  return element(
-    "li",
-    { class: isBad ? "bad" : "warn" },
-    title ? element("p", {}, element("b", {}, withCommands(title, scope))) : null,
-    words ? element("p", { class: "reason" }, withCommands(words, scope)) : null,
-    remedy && remedyLine(remedy, scope),
-    plainRemedy && element("p", { class: "reason" }, element("b", {}, "What to do: "), withCommands(plainRemedy, scope)),
-  );
-}
-
-/** The findings that need no action, folded. */
-function noteList(verdicts, server) {
-  const all = verdicts.flatMap(({ findings }) => findings.filter(({ severity }) => severity === "note"));
-  const entry = ({ text, remedy }) => element("li", {}, [text, remedy].map((words) => element("p", { class: "reason" }, withCommands(words, { server }))));
-  return all.length ? element("details", {}, element("summary", {}, plural(all.length, "note")), element("ul", { class: "entries" }, all.map(entry))) : null;
-}
-
-/** The values for commands about some partitions of a mirror. */
-const scopeOf = (partitions, server) => ({ mirror: partitions[0].mirror, topics: topicsOf(partitions), server });
-
 /** Names the partition whose reason stands for those of others, which can have other numbers. */
 function whoseReason(partitions) {
   const [first] = partitions;
   return `${first.topic}-${first.partition}${partitions.length > 1 ? ` and ${count(partitions.length - 1)} more like it` : ""}`;
-}
-
-function failure({ cause, remedy, reasons }, server) {
-  const all = reasons.flat();
-  const [first, scope] = [all[0], scopeOf(all, server)];
-  const numbers = scope.topics.length > 1 ? "" : ` (partition${all.length === 1 ? "" : "s"} ${listInWords(all.map((one) => one.partition), 12)})`;
-  const retry = CODES.repairs.includes(first.reason_code) ? "automatic" : withCommands(retryInWords(first), scope);
-  const isRepair = all.every(isUnderRepair);
-  // The causes and remedies of the manual cannot have the names of the clusters.
-  const where = first.names.site ? `; the source is ${first.names.source} and the destination is ${first.names.destination}` : `, mirror ${first.mirror}`;
-  const reason = (same) =>
-    element(
-      "li",
-      { class: "reason quiet" },
-      all.length > 1 ? `Reason for ${whoseReason(same)}: ` : "Reason: ",
-      withCommands(sharedReason(same[0]) ?? "the reason is unknown", scopeOf(same, server)),
-    );
-  return element(
-    "li",
-    { class: isRepair ? "warn" : "bad", "data-key": first.id },
-    element("p", {}, element("b", {}, `${listInWords(scope.topics, 5)}: ${plural(all.length, "partition")} ${isRepair ? "under repair" : "FAILED"}`), numbers, where),
-    cause ? element("p", {}, "Cause: ", marked(cause, { server }), ".") : null,
-    remedyLine(remedy, scope),
-    element("ul", {}, reasons.slice(0, LISTED).map(reason), more(reasons)),
-    first.owner
-      ? element("p", { class: "quiet" }, "Retry: ", retry)
-      : null,
-  );
 }
 
 /** A mirror: its clusters, charts, tasks, and how far its copy is compared. */
@@ -122,18 +24,18 @@ function mirrorSection(mirror, status, partitions, samples, choices, now) {
   const look = { ...choices, lag: lagWithTime(lagOf(here)), whose: status.peers.length ? ` of process ${status.sidecar}` : "" };
   const compared = own.filter((one) => isKnown(one.verified_offset));
   const oldest = compared.reduce((most, one) => Math.max(most, one.last_verified_seconds), 0);
-  // The picture of the clusters has the age of the consumer offsets.
+  // The rows of the status have the age of the consumer offsets.
   const jobs = jobsOf(mirror, status.peers).filter(({ name, last_error }) => name !== "groups" || last_error);
   const tasks = jobs.map(({ name, last_success_ms: at, last_error }) => {
     const [subject, done] = JOBS[name] ?? [name, "done"];
     const when = isKnown(at) ? `${done} ${ago((now - at) / 1000)}` : "not run yet";
-    return element("li", { class: last_error ? "bad" : null }, `${subject}: ${last_error ? "failed, " : ""}${when}`);
+    return element("li", { class: last_error ? "bad" : null }, withCommands(`${subject}: ${when}${last_error ? `; failed: ${last_error}` : ""}`));
   });
   return element(
     "section",
     { class: "mirror", "data-key": mirror.name },
     element("h2", {}, mirror.names.title),
-    mirror.names.site ? null : element("p", { class: "quiet" }, `from ${serversInWords(mirror.source)} to ${serversInWords(status.destination)}`),
+    mirror.names.isNamedPair ? null : element("p", { class: "quiet" }, `from ${serversInWords(mirror.source)} to ${serversInWords(status.destination)}`),
     mirror.deleting ? element("p", { class: "quiet" }, "This mirror is being deleted.") : null,
     samples && lagOf(own).partitions ? element("div", { class: "charts" }, chart(mirror.name, samples, "lag", look), chart(mirror.name, samples, "throughput", look)) : null,
     element(
@@ -169,17 +71,14 @@ function legend(partitions, chosen) {
 }
 
 /** All that is known of one partition. */
-function details(one, status, remedies, now) {
+function details(one, status, now) {
   const open = one.open_transaction;
   const owner = one.owner === status.sidecar ? `${one.owner} (this process)` : (one.owner ?? "unknown");
   const figure = (number) => (isKnown(number) ? String(number) : one.state === "STOPPED" ? "-" : "unknown");
-  const scope = scopeOf([one], serverOf(status));
   const reason = reasonInWords(one);
-  const remedy = one.state === "FAILED" || isSlowFill(one) ? remedyOf(one, remedies).remedy : undefined;
   const rows = [
     ["State", `${one.state}: ${STATES[one.state]}`],
-    ["Reason", reason && withCommands(reason, scope)],
-    ["What to do", remedy ? marked(remedy, scope) : ""],
+    ["Reason", reason && withCommands(reason)],
     ["Owner", owner],
     [`Offset on ${one.names.source}`, figure(one.source_last_stable_offset)],
     [`Offset on ${one.names.destination}`, figure(one.destination_high_watermark)],
@@ -201,37 +100,33 @@ function byUrgency(partitions) {
   return [...partitions].sort((a, b) => rank[a.state] - rank[b.state] || (b.lag_records ?? -1) - (a.lag_records ?? -1));
 }
 
-const SEE_TO_DO = 'see "Action items" above';
-
 /** The line above the rows of a partition and its like. Reasons that another section has are not repeated. */
-function headingOf(one) {
-  if (one.state === "FAILED" || isSlowFill(one)) return SEE_TO_DO;
-  return one.open_transaction && !isStalled(one) ? 'see "Open transactions" below' : reasonInWords(one);
-}
+const headingOf = (one) => (one.open_transaction && one.state === "MIRRORING" ? 'see "Open transactions" below' : reasonInWords(one));
 
 const byReason = (partitions) => groupsOf(partitions, (one) => [one.mirror, one.state, shapeOf(headingOf(one))]);
 
 /** The line of a table for partitions with the same reason. */
-function reasonLine(same, words, colspan, server, subject = "") {
+function reasonLine(same, words, colspan, subject = "") {
   const whose = same.some((one) => headingOf(one) !== headingOf(same[0])) ? `${whoseReason(same)}: ` : subject;
-  return element("tr", {}, element("th", { class: "reason", colspan, scope: "rowgroup" }, whose, withCommands(words, scopeOf(same, server))));
+  return element("tr", {}, element("th", { class: "reason", colspan, scope: "rowgroup" }, whose, withCommands(words)));
 }
 
 /** The lines below the row of a topic that say why its partitions wait. Each names the topic, or it would look like the heading of the next row. */
-function reasonLines(partitions, colspan, server) {
-  const waiting = partitions.filter((one) => one.state !== "STOPPED" && headingOf(one) && headingOf(one) !== SEE_TO_DO);
-  return byReason(waiting).map((same) => reasonLine(same, headingOf(same[0]), colspan, server, `${same[0].topic}: `));
+function reasonLines(partitions, colspan) {
+  // The action items explain the failures.
+  const waiting = partitions.filter((one) => one.state !== "STOPPED" && one.state !== "FAILED" && headingOf(one));
+  return byReason(waiting).map((same) => reasonLine(same, headingOf(same[0]), colspan, `${same[0].topic}: `));
 }
 
 /** The columns are those of `truemirror describe`. Partitions with the same reason stand together, below this reason. */
-function table(partitions, limit, server) {
+function table(partitions, limit) {
   if (!partitions.length) return [];
   const { names } = partitions[0];
   const source = partitions.every((one) => one.names.source === names.source) ? names.source : "the source";
   const none = (one) => (one.state === "STOPPED" ? "-" : "unknown");
   const figure = (one, number, words = String) => (isKnown(number) ? words(number) : none(one));
   const columns = [
-    ["Topic", "name", (one) => element("a", { href: "#", "data-partition": one.id }, one.topic)],
+    ["Topic", "title", (one) => element("a", { href: "#", "data-partition": one.id }, one.topic)],
     ["Partition", "figure", (one) => String(one.partition)],
     [`Offset on ${source}`, "figure", (one) => figure(one, one.source_last_stable_offset)],
     [`Offset on ${names.destination}`, "figure", (one) => figure(one, one.destination_high_watermark)],
@@ -245,10 +140,9 @@ function table(partitions, limit, server) {
   const group = (same, index) => {
     // Rows without a reason must not seem to belong to the line above them.
     const words = headingOf(same[0]) || (index ? STATES[same[0].state] : "");
-    return element("tbody", {}, words ? reasonLine(same, words, columns.length, server) : null, same.map(row));
+    return element("tbody", {}, words ? reasonLine(same, words, columns.length) : null, same.map(row));
   };
-  const groups = byReason(byUrgency(partitions).slice(0, limit));
-  const rest = partitions.length - limit;
+  const groups = byReason(byUrgency(partitions).slice(0, limit.rows));
   return [
     element(
       "table",
@@ -256,12 +150,12 @@ function table(partitions, limit, server) {
       element("thead", {}, element("tr", {}, columns.map(([name, kind]) => element("th", { class: kind }, name)))),
       groups.map(group),
     ),
-    rest > 0 ? element("button", { type: "button", "data-more": "" }, `Show more: ${count(rest)} left`) : null,
+    moreButton(partitions.length, limit),
   ];
 }
 
 /** Transactions of the source that hold partitions back. */
-function transactions(partitions, now, server) {
+function transactions(partitions, now) {
   const open = partitions.filter((one) => one.open_transaction);
   const { undecided } = lagOf(partitions);
   const none = undecided ? `${plural(undecided, "record")} held back. Long-running transactions are shown with their partitions.` : "No transaction is blocking a partition.";
@@ -271,9 +165,7 @@ function transactions(partitions, now, server) {
       "li",
       {},
       element("p", {}, element("b", {}, `${one.topic}-${one.partition}`), `: ${transactionInWords(one.open_transaction, now)}; ${plural(one.undecided_records, "record")} held back`),
-      isOverdue(one, now)
-        ? element("p", { class: "quiet" }, SEE_TO_DO)
-        : one.reason && element("p", { class: "reason" }, withCommands(one.reason, { server })),
+      one.reason && element("p", {}, withCommands(one.reason)),
     );
   return element("ul", { class: "entries" }, open.slice(0, LISTED).map(entry), more(open));
 }
@@ -285,7 +177,7 @@ function heldTopics(status, isWanted) {
     [held_configs.filter((one) => one.differs).map(config).join(", "), write_denied ? "the ACL that denies Write to all users except superusers is removed" : ""]
       .filter(Boolean)
       .join("; ");
-  const held = status.mirrors.flatMap((mirror) => mirror.held_topics.filter((one) => isWanted(mirror.name, one.topic) && changesOf(one)));
+  const held = status.mirrors.flatMap((mirror) => mirror.held_topics.filter((one) => isWanted(one.topic) && changesOf(one)));
   if (!held.length) return element("p", { class: "quiet" }, "No topic has config overrides.");
   const groups = groupsOf(held, changesOf);
   const entry = (same) => element("li", {}, element("b", {}, listInWords(topicsOf(same), LISTED)), `: ${changesOf(same[0])}`);
@@ -299,8 +191,10 @@ function heldTopics(status, isWanted) {
 
 /** The processes that share the work, and who has how much. */
 function processes(status, partitions) {
-  const has = ({ sidecar }) =>
-    status.peers.some((peer) => peer.sidecar === sidecar && peer.error) ? "unknown" : count(partitions.filter((one) => one.owner === sidecar).length);
+  const has = ({ sidecar }) => {
+    const error = status.peers.find((peer) => peer.sidecar === sidecar)?.error;
+    return error ? element("span", { class: "late" }, `unknown: ${error}`) : count(partitions.filter((one) => one.owner === sidecar).length);
+  };
   const members = status.group.members;
   if (!members.length) return element("p", { class: "quiet" }, `${status.sidecar} (this process) is not in its consumer group yet.`);
   const names = ["Process", "Broker", "Address", "Version", "Partitions"];

@@ -38,13 +38,20 @@ function duration(seconds) {
 
 const ago = (seconds) => (isKnown(seconds) ? `${duration(Math.max(10, seconds))} ago` : "unknown");
 
-/** A word of a shell command. */
-const quoted = (word) => (/^[\w.,:@%+=/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
-
 /** As in the alerts: a cluster that is well may have nothing to answer for half a minute. */
 const SILENT_SECONDS = 60;
 
 const answers = (cluster) => cluster.reachable && !(cluster.last_contact_seconds >= SILENT_SECONDS);
+
+/** The words for a mirror and its clusters. A cluster without a name has its address in that place. */
+function namesOf({ name, pair }, pictures) {
+  const clusters = pictures.find(({ mirror }) => mirror === name)?.clusters ?? [];
+  const [source, destination] = clusters.map(([cluster]) => (cluster.includes(":") ? undefined : cluster));
+  // Several mirrors of a process have the same destination, so only their own names tell them apart.
+  const isNamedPair = Boolean(pair && source && destination) && pictures.length === 1;
+  const title = isNamedPair ? `Mirroring from ${source} to ${destination}` : `Mirror ${name}`;
+  return { source: source ?? "the source", destination: destination ?? "the destination", isNamedPair, title };
+}
 
 /** The answers of the other processes for a mirror, each with the name of its process. */
 const sharesOf = (mirror, peers) =>
@@ -62,7 +69,7 @@ function partitionsOf(status) {
       const id = `${mirror.name}/${one.topic}/${one.partition}`;
       const mirrors = one.state === "MIRRORING" && owner !== null && reached && sourceAnswers;
       const state = one.state === "MIRRORING" && !mirrors ? "WAITING" : one.state;
-      all.set(id, { ...one, id, state, owner, mirror: mirror.name, names: mirror.names, mirrors, sourceAnswers, destinationAnswers: reached });
+      all.set(id, { ...one, id, state, owner, mirror: mirror.name, names: mirror.names, sourceAnswers, destinationAnswers: reached });
     };
     mirror.other_partitions.forEach(add(null, answers(mirror.source)));
     for (const share of sharesOf(mirror, status.peers)) share.partitions.forEach(add(share.sidecar, share.source_reachable));
@@ -76,9 +83,9 @@ function partitionsOf(status) {
 const isStalled = (one) => one.state === "WAITING";
 
 /** Why a partition is WAITING. */
-function silenceInWords(one, subject) {
+function silenceInWords(one) {
   if (!one.destinationAnswers) return `${one.names.destination} is unreachable`;
-  return one.sourceAnswers ? `no process is reporting on ${subject}` : `${one.names.source} is unreachable`;
+  return one.sourceAnswers ? "no process is reporting on this partition" : `${one.names.source} is unreachable`;
 }
 
 /** The lag of all partitions that are not STOPPED. */
@@ -108,23 +115,6 @@ const lagWithTime = (lag) =>
 
 /** True for a mirror of a pair that copies no partition, as at the active site. */
 const isIdle = (mirror, partitions) => Boolean(mirror.pair) && !partitions.some((one) => one.mirror === mirror.name);
-
-const hasMovedTopics = (mirror, partitions) => partitions.some((one) => one.mirror === mirror.name && one.state === "STOPPED");
-
-const standsBy = ({ mirrors }, partitions) => mirrors.length > 0 && mirrors.every((mirror) => isIdle(mirror, partitions));
-
-/** Whether it mirrors, in a sentence. */
-function mirrorsInWords(partitions) {
-  const total = partitions.filter((one) => one.state !== "STOPPED").length;
-  if (!partitions.length) return "No partitions are being mirrored yet.";
-  if (!total) return "All partitions are STOPPED: the topics are writable and no longer mirrored.";
-  const mirroring = partitions.filter((one) => one.mirrors).length;
-  const others = partitions.filter((one) => one.state !== "STOPPED" && !one.mirrors && !isStalled(one));
-  const rest = others.length ? `; ${statesInWords(others)}` : "";
-  const silent = partitions.find(isStalled);
-  const why = silent ? `: ${silenceInWords(silent, "the rest")}` : "";
-  return `${count(mirroring)} of ${plural(total, "partition")} ${total === 1 ? "is" : "are"} mirroring${why}${rest}.`;
-}
 
 /** Words for a state without a reason. */
 const WAITS = {
@@ -180,8 +170,8 @@ function retryInWords(one) {
 
 /** Why the partition is where it is. */
 function reasonInWords(one) {
-  const parts = [sharedReason(one) ?? WAITS[one.state], retryInWords(one)];
-  if (isStalled(one)) parts.unshift(silenceInWords(one, "this partition"));
+  const parts = [one.reason ?? WAITS[one.state], retryInWords(one)];
+  if (isStalled(one)) parts.unshift(silenceInWords(one));
   if (one.state !== "FAILED" && one.undecided_records > 0) {
     parts.push(`${plural(one.undecided_records, "record")} held back by open transactions on ${one.names.source}`);
   }

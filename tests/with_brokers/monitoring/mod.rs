@@ -3,6 +3,7 @@
 mod gauges;
 mod log;
 mod metrics_and_load;
+mod pair_page;
 mod prometheus;
 mod record_data;
 mod status_page;

@@ -2,13 +2,12 @@
 //! tests of the page are in `tests/without_brokers`.
 
 use crate::eventually;
-use crate::failback::pairs::{start_pair, wait_standing_by};
-use crate::support::browser::{commands, document, shown, text};
+use crate::failback::pairs::{start_pair, wait_standing_by, wait_status};
+use crate::support::browser::{Tab, commands};
 use crate::support::daemon::{Daemon, state_topic};
 use crate::support::kafka::{ConfigOf, shared_pair, unique};
 use crate::support::operate::done;
 use crate::support::pairs::proxied_pair;
-use crate::support::poll_until;
 use crate::support::process::free_port;
 use crate::support::producer::TestRecord;
 use crate::support::proxy::Mode;
@@ -16,17 +15,8 @@ use crate::support::settings::Settings;
 use crate::support::status::{wait_failed, wait_mirrored};
 use crate::support::steps::{produce, reconfigure, restart, start};
 
-/// Opens the page until its first line begins with `headline`, and it has `words` somewhere.
-async fn shows(daemon: &mut Daemon, headline: &str, words: &str) -> String {
-    let url = format!("http://{}/", daemon.http_addr().await);
-    poll_until(words, async || {
-        let page = document(&url).await;
-        let found = text(&page, "headline");
-        (found.starts_with(headline) && page.contains(words))
-            .then_some(page)
-            .ok_or(found)
-    })
-    .await
+async fn open(daemon: &mut Daemon) -> Tab {
+    Tab::open_with(&format!("http://{}/", daemon.http_addr().await), "").await
 }
 
 #[tokio::test]
@@ -39,12 +29,10 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     source.create_topic(&good, 1, 1, &[]).await;
     let mut daemon = start(source, destination, &[&good, &bad]);
     wait_mirrored(&mut daemon, &good, 0).await;
-    shows(
-        &mut daemon,
-        "1 of 1 partition",
-        r#"<p class="quiet">No action needed.</p>"#,
-    )
-    .await;
+    open(&mut daemon)
+        .await
+        .wait_for_text("#to-do", "No action needed.")
+        .await;
 
     daemon.kill();
     for (cluster, key) in [(source, "key"), (destination, "<img src=x>")] {
@@ -53,24 +41,21 @@ async fn the_page_follows_a_mirror_through_a_failure_and_the_loss_of_its_source(
     }
     daemon.start_again();
     wait_failed(&mut daemon, &bad, 0, &["differ"]).await;
-    let page = shows(
-        &mut daemon,
-        "1 of 2 partitions are mirroring; 1 FAILED",
-        "key hidden (3 bytes), value hidden (5 bytes)",
-    )
-    .await;
-    assert!(!page.contains("img src"), "{page}");
+    let mut tab = open(&mut daemon).await;
+    tab.wait_for_text("#news", "has 1 FAILED partition.").await;
+    tab.wait_for_text("#to-do", "key hidden (3 bytes), value hidden (5 bytes)")
+        .await;
+    tab.save_screenshots("one-way-failed").await;
+    assert!(!tab.document().await.contains("img src"));
 
     source.proxy().set_mode_of_all(Mode::Refuse);
     let is_gone = |status: &serde_json::Value| status["mirrors"][0]["source"]["reachable"] == false;
     daemon.wait_until("the source is gone", is_gone).await;
-    shows(&mut daemon, "0 of 2 partitions are mirroring", "1 WAITING").await;
-    // The listener's port is assigned by the operating system.
-    let failover = "truemirror failover --mirror test --all --server 127.0.0.1:";
+    tab.wait_for_text("#legend", "1 WAITING").await;
     eventually!(
         "the page offers the failover",
-        [commands = commands(&shows(&mut daemon, "0 of 2 partitions", "1 WAITING").await)],
-        commands.iter().any(|command| command.starts_with(failover))
+        [commands = commands(&tab.document().await)],
+        commands.contains(&"truemirror failover --mirror test --all".to_owned())
     );
 }
 
@@ -89,17 +74,19 @@ async fn the_active_sites_page_shows_the_standbys_partitions_and_offsets_and_lin
     wait_mirrored(&mut standby, &topic, 0).await;
     wait_standing_by(&mut active).await;
 
-    let commits = "Consumer offsets on the destination are ";
-    let page = shows(&mut active, "Partitions on", commits).await;
-    let link = format!(r#"<a href="http://{address}/">"#);
-    assert!(page.contains(&link), "{page}");
+    let mut tab = open(&mut active).await;
+    tab.wait_for_text("#rows", "consumer offsets are ").await;
+    tab.wait_for_text(".flow", "2 MIRRORING").await;
+    tab.wait_for(&format!(
+        "document.querySelector('a[href=\"http://{address}/\"]')"
+    ))
+    .await;
 
     done(&mut standby, &["pause", "--mirror", "test", "--all"]).await;
-    shows(&mut active, "Partitions on", "<b>2 PAUSED</b>").await;
+    tab.wait_for_text(".flow", "2 PAUSED").await;
 }
 
-/// For `tests/run full`: these tests wait for samples of the history, or for thousands of
-/// partitions.
+/// For `tests/run full`: these tests wait for a session to expire, or for thousands of partitions.
 mod long {
     use super::*;
     use crate::support::daemon::{config, member};
@@ -141,39 +128,13 @@ mod long {
             [count = daemon.log_lines_with(&["mirroring mirror="]).len()],
             count >= 5_000
         );
-        shows(
-            &mut daemon,
-            "5,000 of 5,000 partitions are mirroring.",
-            "5,000 MIRRORING",
-        )
-        .await;
-    }
-
-    async fn history(daemon: &mut Daemon) -> serde_json::Value {
-        let (_, body) = daemon.get("/api/v1/history").await.unwrap();
-        serde_json::from_str(&body).unwrap()
-    }
-
-    async fn wait_for_a_sample(daemon: &mut Daemon) {
-        let mut samples = async || {
-            let history = history(daemon).await;
-            history["mirrors"][0]["age_seconds"]
-                .as_array()
-                .map(Vec::len)
-        };
-        let before = samples().await;
-        poll_until("a sample", async || {
-            (samples().await > before)
-                .then_some(())
-                .ok_or_else(String::new)
-        })
-        .await;
+        let mut tab = open(&mut daemon).await;
+        tab.wait_for_text("#legend", "5,000 MIRRORING").await;
+        tab.wait_for_text(".flow", "5,000 MIRRORING").await;
     }
 
     #[tokio::test]
-    async fn the_status_page_covers_all_processes_and_reports_a_missing_one() {
-        const WELL: &str = "4 of 4 partitions are mirroring. If the source went down now, you \
-                            would lose no records.";
+    async fn the_status_page_covers_all_processes() {
         let (source, destination) = shared_pair().await;
         let topic = unique("page");
         source.create_topic(&topic, 4, 1, &[]).await;
@@ -181,15 +142,15 @@ mod long {
         let [mut one, mut other] =
             ["one", "other"].map(|name| Daemon::start(&member(&config, name, "")));
         wait_shared(&mut [&mut one, &mut other], 4).await;
-        wait_for_a_sample(&mut one).await;
-        let page = shows(&mut one, WELL, "Lag of process one").await;
-        assert_eq!(text(&page, "headline"), WELL);
+        let mut tab = open(&mut one).await;
+        tab.wait_for_text("#mirrors", "Lag of process one").await;
+        tab.wait_for_text("#legend", "4 MIRRORING").await;
 
         other.kill();
         wait_mirroring(&mut [&mut one], 4).await;
-        wait_for_a_sample(&mut one).await;
-        let page = shows(&mut one, WELL, "Process other is missing").await;
-        assert_eq!(text(&page, "headline"), WELL);
+        tab.wait_for("document.querySelectorAll('#processes tbody tr').length === 1")
+            .await;
+        tab.wait_for_text("#legend", "4 MIRRORING").await;
     }
 }
 
@@ -210,6 +171,8 @@ async fn the_status_page_reports_an_unwritable_state_topic() {
     daemon
         .wait_logged(&["ERROR", "cannot write to the state topic"])
         .await;
-    let page = shown(&document(&format!("http://{}/", daemon.http_addr().await)).await);
-    assert!(page.contains("a stop or a switch would fail"), "{page}");
+    let mut tab = open(&mut daemon).await;
+    tab.wait_for_text("#to-do", "a stop or a switch would fail")
+        .await;
+    wait_status(&mut daemon, "[no-coordinator]").await;
 }

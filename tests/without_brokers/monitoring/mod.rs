@@ -3,4 +3,5 @@
 mod alerts;
 mod board;
 mod pair_page;
+mod scripted_site;
 mod status_page;

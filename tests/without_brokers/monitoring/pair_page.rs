@@ -1,93 +1,15 @@
-//! Tests the HTML status page of a pair between the clusters `eu` and `us` in a real browser, as
+//! Tests the HTML status page of a pair between the clusters `east` and `west` in a real browser, as
 //! seen at both sites. The data behind the page is scripted.
 
-use std::sync::Arc;
-
-use serde_json::{Value, json};
-use truemirror_domain::reasons::{Code, Reason};
+use serde_json::json;
+use truemirror_domain::reasons::Code;
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::status::{PairStatus, Status};
-use truemirror_http::{Access, ReportSource};
+use truemirror_readiness::overview::Roles;
+use truemirror_readiness::{Finding, Process, Severity};
 
-use super::status_page::{Reports, healthy, served_with};
-use crate::support::browser::{PHONE, commands, document_with, shown, text};
-
-/// The responses of a process of a pair whose clients use eu.
-struct Site {
-    status: Status,
-    /// The verdict for the direction from `eu` to `us`.
-    copying: Value,
-    idle: Value,
-    applications: Value,
-}
-
-impl Site {
-    fn healthy(site: &str) -> Self {
-        let cluster = |name: &str| {
-            let active_topics = u8::from(name == "eu");
-            json!({ "name": name, "answers": true, "active_topics": active_topics })
-        };
-        let verdict = |from: &str, to: &str| {
-            json!({
-                "mirror": format!("{from}-to-{to}"),
-                "pair": format!("{to}-to-{from}"),
-                "is_local": to == site,
-                "source": cluster(from),
-                "destination": cluster(to),
-                "processes": [{ "host_name": format!("{to}-1"), "page": "http://127.0.0.1:9495/" }],
-                "findings": [],
-            })
-        };
-        let mut copying = verdict("eu", "us");
-        copying["lag"] = json!(78);
-        copying["loss"] = json!({ "text": "at most 78 records" });
-        copying["commit_age_seconds"] = json!(1.2);
-        copying["partitions"] = json!({ "by_state": { "MIRRORING": 5 }, "under_repair": 0 });
-
-        let (name, pair, active, state) = match site {
-            "us" => ("eu-to-us", "us-to-eu", "source", PartitionState::Mirroring),
-            _ => (
-                "us-to-eu",
-                "eu-to-us",
-                "destination",
-                PartitionState::Stopped,
-            ),
-        };
-        let mut status = healthy(5);
-        let mirror = &mut status.mirrors[0];
-        name.clone_into(&mut mirror.name);
-        mirror.pair = Some(PairStatus {
-            name: pair.into(),
-            active: Some(active),
-            is_well: true,
-            summary: String::new(),
-        });
-        for partition in &mut mirror.partitions {
-            partition.state = state;
-        }
-
-        Self {
-            status,
-            copying,
-            idle: verdict("us", "eu"),
-            applications: json!([]),
-        }
-    }
-
-    async fn open(&self, browser_flags: &[&str]) -> String {
-        let source = |report: Value| -> ReportSource {
-            Arc::new(move || Box::pin(std::future::ready(report.to_string().into_bytes())))
-        };
-        let reports = Reports {
-            verdicts: Some(source(json!({ "mirrors": [self.copying, self.idle] }))),
-            applications: Some(source(self.applications.clone())),
-        };
-
-        let status = self.status.clone();
-        let (_server, addr) = served_with(status, Vec::new(), Access::default(), reports).await;
-        document_with(&format!("http://{addr}/"), browser_flags).await
-    }
-}
+use super::scripted_site::Site;
+use crate::support::browser::{PHONE, shown, text};
 
 #[track_caller]
 fn assert_has(page: &str, parts: &[&str]) {
@@ -99,20 +21,20 @@ fn assert_has(page: &str, parts: &[&str]) {
 
 #[tokio::test]
 async fn both_sites_show_the_active_direction_and_not_the_idle_mirror() {
-    for (site, charts) in [("eu", 0), ("us", 2)] {
-        let page = Site::healthy(site).open(&[]).await;
+    for (site, charts) in [("east", 0), ("west", 2)] {
+        let page = Site::of_pair(site).document("").await;
 
         assert_eq!(
             text(&page, "news"),
-            "eu is active. The standby us is ready."
+            "east is active. The standby west is ready."
         );
         assert_has(
             &page,
             &[
                 r#"<body data-health="good""#,
-                r#"<div class="flow good"><b>mirroring</b>"#,
-                "If eu went down now, you would lose at most 78 records.",
-                "Consumer offsets on us are up to 1.2 s behind.",
+                r#"<div class="flow"><b>5 MIRRORING</b>"#,
+                "would lose at most 78 records",
+                "consumer offsets are up to 1.2 s behind on west",
             ],
         );
         assert_eq!(page.matches("<figure").count(), charts);
@@ -125,170 +47,153 @@ async fn both_sites_show_the_active_direction_and_not_the_idle_mirror() {
 }
 
 #[tokio::test]
-async fn an_unknown_consumer_offset_sync_delay_is_not_green_and_points_to_the_standbys_host() {
-    let mut site = Site::healthy("eu");
-    site.copying["commit_age_seconds"] = Value::Null;
+async fn a_new_direction_withdraws_the_verdict_and_the_tables_of_the_old_one() {
+    let mut site = Site::of_pair("west");
+    site.applications = json!([{
+        "mirror": "east-to-west",
+        "topics": [{ "name": "orders-0", "active": "east", "end_offsets": {} }],
+        "groups": [], "sets": [], "errors": [],
+    }]);
+    let served = site.serve().await;
+    let mut tab = served.open("").await;
+    assert_eq!(tab.text_of("#partitions td b").await, "east");
 
-    let page = site.open(&[]).await;
-    assert_has(
-        &page,
-        &[
-            r#"<body data-health="unsure""#,
-            "eu is active. Its records are being mirrored to us.",
-            "open the status page at us",
-            "truemirror at us runs on the host us-1.",
-        ],
-    );
-    assert!(!page.contains("<a href"), "{page}");
+    // No new report arrives, so whatever the page shows of east is from before the change.
+    served.change(|site| {
+        site.verdicts.clear();
+        site.applications = json!([]);
+    });
+    for (roles, headline) in [
+        (Roles::Moving, "A switch or failover is in progress."),
+        (Roles::Active(Side::Destination), "west is active."),
+    ] {
+        served.change(|site| site.moment.roles = Some(roles));
+        tab.wait_for_text("#news", headline).await;
+
+        assert_ne!(tab.health().await, "good");
+        assert_ne!(tab.text_of("#partitions td b").await, "east");
+        assert_ne!(tab.text_of("[data-role=active] b").await, "east");
+        assert_eq!(tab.text_of("#rows").await, "");
+        assert!(tab.text_of("#to-do").await.starts_with("Unknown"));
+    }
 }
 
 #[tokio::test]
 async fn topics_and_groups_show_their_cluster_and_client_ids_are_escaped() {
-    let mut site = Site::healthy("us");
+    let mut site = Site::of_pair("west");
     site.applications = json!([{
-        "mirror": "eu-to-us",
+        "mirror": "east-to-west",
         "topics": [
-            { "name": "orders-0", "active": "eu", "end_offsets": {} },
-            { "name": "invoices", "active": "us", "end_offsets": { "us": { "0": 9 } } },
+            { "name": "orders-0", "active": "east", "end_offsets": {} },
+            { "name": "invoices", "active": "west", "end_offsets": { "west": { "0": 9 } } },
         ],
         "groups": [{
             "name": "billing",
-            "members": { "eu": [{ "client_id": "<b>x</b>", "host": "10.0.0.7" }] },
-            "topics": [{ "name": "invoices", "active": "us", "reads_on": "eu", "lag": 2, "behind": 7 }],
+            "members": { "east": [{ "client_id": "<b>x</b>", "host": "10.0.0.7" }] },
+            "topics": [{ "name": "invoices", "active": "west", "reads_on": "east", "lag": 2, "behind": 7 }],
         }],
         "sets": [["invoices", "orders-0"]],
         "errors": [],
     }]);
 
-    let page = site.open(&[]).await;
     assert_has(
-        &page,
+        &site.document("").await,
         &[
-            r#"orders-0</a></td><td class="name" data-label="Active cluster"><b>eu</b>"#,
-            r#"invoices</a></td><td class="name" data-label="Active cluster"><b>us</b>"#,
+            r#"orders-0</button></td><td class="name" data-label="Active cluster"><b>east</b>"#,
+            r#"invoices</button></td><td class="name" data-label="Active cluster"><b>west</b>"#,
             r#"data-label="Moves with">invoices<"#,
             "7 behind",
-            "on eu: &lt;b&gt;x&lt;/b&gt; from 10.0.0.7",
+            "on east: &lt;b&gt;x&lt;/b&gt; from 10.0.0.7",
         ],
     );
 }
 
 #[tokio::test]
-async fn only_an_http_url_becomes_the_link_to_the_other_site() {
-    let mut site = Site::healthy("eu");
-    site.copying["processes"] = json!([
-        { "page": "javascript:alert(1)" },
-        { "page": "https://us-2.invalid:9495/" },
-    ]);
+async fn only_a_reachable_http_url_becomes_the_link_to_the_other_site() {
+    let page = Site::of_pair("east").document("").await;
+    assert_has(&page, &["truemirror at west runs on the host west-1."]);
+    assert!(!page.contains("<a href"), "{page}");
 
-    assert_has(
-        &site.open(&[]).await,
-        &[r#"<a href="https://us-2.invalid:9495/">"#],
-    );
-}
-
-#[tokio::test]
-async fn the_mirroring_arrow_shows_the_state_of_the_worst_partition() {
-    let counts = |failed: u8, under_repair: u8| {
-        let by_state = json!({ "FAILED": failed, "PAUSED": 1, "MIRRORING": 2 });
-        json!({ "by_state": by_state, "under_repair": under_repair })
+    let mut site = Site::of_pair("east");
+    let process = |page: &str| Process {
+        page: Some(page.to_owned()),
+        ..Process::default()
     };
-    for (partitions, tone, word) in [
-        (counts(2, 1), "bad", "1 FAILED"),
-        (counts(2, 2), "warn", "2 under repair"),
-        (counts(0, 0), "still", "1 PAUSED"),
-        (Value::Null, "unsure", "state unknown"),
-    ] {
-        let mut site = Site::healthy("eu");
-        site.copying["partitions"] = partitions;
-
-        let page = site.open(&[]).await;
-        assert_has(
-            &page,
-            &[&format!(r#"<div class="flow {tone}"><b>{word}</b>"#)],
-        );
-        assert!(!page.contains(r#"<body data-health="good""#), "{word}");
-    }
-}
-
-#[tokio::test]
-async fn one_failure_cause_is_shown_as_one_card_at_both_sites() {
-    for name in ["eu", "us"] {
-        let mut site = Site::healthy(name);
-        let partition = &mut site.status.mirrors[0].partitions[0];
-        if name == "us" {
-            partition.state = PartitionState::Failed;
-            partition.reason =
-                Some(Reason::new(Code::SourceTopicDeleted, "the topic is gone").into());
-        }
-        site.copying["partitions"]["by_state"] = json!({ "FAILED": 1, "MIRRORING": 4 });
-        site.copying["findings"] = json!([{
-            "severity": "obstacle",
-            "code": "source-topic-deleted",
-            "topics": [&*partition.topic],
-            "text": "eu no longer has the topic",
-            "remedy": "run: truemirror failover --to us",
-        }]);
-
-        let page = site.open(&[]).await;
-        assert_has(&page, &["1 partition is FAILED on us."]);
-        assert_eq!(page.matches("<li class=\"bad\"").count(), 1, "{page}");
-    }
-}
-
-#[tokio::test]
-async fn the_headline_changes_after_a_failover() {
-    let mut before = Site::healthy("us");
-    before.copying["source"]["answers"] = json!(false);
-    before.copying["findings"] = json!([{
-        "severity": "obstacle",
-        "code": "cluster-silent",
-        "text": "eu is unreachable",
-        "remedy": "fail over: truemirror failover --to us\nor wait",
-    }]);
-    let page = before.open(&[]).await;
-    assert_eq!(text(&page, "news"), "The active cluster eu is unreachable.");
-    assert_eq!(commands(&page), ["truemirror failover --to us"]);
-
-    let mut after = Site::healthy("eu");
-    after.copying["destination"]["answers"] = json!(false);
-    after.copying["last_command"] =
-        json!({ "kind": "failover", "to": "eu", "time": "2026-12-31T00:55:44Z" });
+    site.verdicts[0].processes = Some(vec![
+        process("javascript:alert(1)"),
+        process("https://west-2.invalid:9495/"),
+    ]);
     assert_has(
-        &after.open(&[]).await,
-        &[
-            "eu is active after the failover. The standby us is unreachable.",
-            "The last failover to eu was ",
-            " ago (Dec 3",
-            "<b>not mirroring</b>",
-        ],
+        &site.document("").await,
+        &[r#"<a href="https://west-2.invalid:9495/">"#],
     );
 }
 
 #[tokio::test]
-async fn no_cluster_is_shown_as_active_before_the_first_topic() {
-    let mut site = Site::healthy("eu");
-    site.copying["source"]["active_topics"] = json!(0);
-    site.idle["destination"]["active_topics"] = json!(0);
+async fn the_active_site_lists_failed_and_paused_topics_first() {
+    let mut site = Site::of_pair("east");
+    let names = Vec::from_iter((0..30).map(|number| format!("orders-{number}")));
+    let topic = |name| json!({ "name": name, "active": "east", "end_offsets": {} });
+    let topics = Vec::from_iter(names.iter().map(topic));
+    site.applications = json!([{ "mirror": "west-to-east", "topics": topics, "groups": [], "sets": [], "errors": [] }]);
 
-    let page = site.open(&[]).await;
-    assert_eq!(text(&page, "news"), "No topics are being mirrored yet.");
-    assert_eq!(shown(&page).matches("role unknown").count(), 2);
-    assert_has(&page, &[r#"<body data-health="unsure""#]);
+    let blocker = |code, topic| Finding::new(Severity::Blocker, code, "", topic).about([topic]);
+    site.verdicts[0].topics = names;
+    site.verdicts[0].findings = vec![
+        blocker(Code::TopicPaused, "orders-28"),
+        blocker(Code::PartitionFailed, "orders-29"),
+    ];
+
+    let served = site.serve().await;
+    let mut tab = served.open("").await;
+    let rows = "[...document.querySelectorAll('#partitions tbody tr')].slice(0, 3)\
+                .map(({ cells }) => [0, 3, 4].map((index) => cells[index].innerText))";
+    assert_eq!(
+        tab.eval(rows).await,
+        json!([
+            ["orders-29", "FAILED on west", "shown at west"],
+            ["orders-28", "PAUSED on west", "shown at west"],
+            ["orders-0", "mirrored to west", "shown at west"],
+        ])
+    );
+}
+
+#[tokio::test]
+async fn a_finding_is_one_action_item_and_the_page_still_says_whether_a_switch_is_possible() {
+    for name in ["east", "west"] {
+        let mut site = Site::of_pair(name);
+        site.verdicts[0].findings = vec![Finding::new(
+            Severity::ActionNeeded,
+            Code::RescueTopic,
+            "a rescue topic",
+            "replay it",
+        )];
+
+        let page = site.document("").await;
+        assert_eq!(
+            text(&page, "news"),
+            "east is active. Action is needed on 1 item."
+        );
+        assert_eq!(page.matches(r#"<li class="task""#).count(), 1, "{page}");
+        assert!(
+            shown(&page).contains("ready: truemirror switch --to west"),
+            "{page}"
+        );
+    }
 }
 
 #[tokio::test]
 async fn the_phone_layout_shows_one_entry_per_topic_with_its_worst_state() {
-    let mut site = Site::healthy("us");
+    let mut site = Site::of_pair("west");
     site.status.mirrors[0].partitions[3].state = PartitionState::Failed;
+    let served = site.serve().await;
+    let mut tab = served.open("").await;
+    tab.resize(PHONE).await;
 
-    let page = site.open(&[PHONE]).await;
+    let page = tab.document().await;
     assert_has(
         &page,
-        &[
-            r#"data-label="State"><span class="word FAILED">"#,
-            "<b>1 FAILED</b>",
-        ],
+        &[r#"data-label="State"><span class="word FAILED">1 FAILED"#],
     );
     assert_eq!(page.matches(r#"data-label="Topic""#).count(), 1);
 }
