@@ -120,6 +120,7 @@ impl Daemon {
             state_partitions: config.state.partitions,
             started_ms,
             inspections,
+            failed_queries: Arc::default(),
         };
         startup.start_watches(&view, cluster, state_error_sender);
         let status = view.status_source(started_at_seconds, config);

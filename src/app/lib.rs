@@ -2,6 +2,7 @@
 //! ports, starts the components, and shuts them down in order. The mirroring logic lives elsewhere.
 
 mod active_cluster;
+mod commit_age;
 mod connections;
 mod daemon;
 mod error;

@@ -80,7 +80,10 @@ impl View {
         let names = mirrors
             .iter()
             .map(|mirror| mirror.configured.name.to_string());
-        let mirrors = join_all(inspections).await.concat();
+        let mut mirrors = join_all(inspections).await.concat();
+        if Depth::of(&request) == Depth::Lag && !request.is_forwarded {
+            join_all(mirrors.iter_mut().map(|one| self.add_commit_age(one))).await;
+        }
 
         // A process that is cut off from its group has not heard that another one has taken over.
         let has_lease = self.group.lease().may_decide();

@@ -38,6 +38,7 @@ use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 
+use crate::commit_age::FailedQueries;
 use crate::followers::Followers;
 use crate::owners::Owners;
 
@@ -104,6 +105,7 @@ pub(super) struct View {
     pub(super) started_ms: i64,
     /// Connections for requesting verdicts from other processes.
     pub(super) inspections: Arc<Peers>,
+    pub(super) failed_queries: FailedQueries,
 }
 
 impl View {

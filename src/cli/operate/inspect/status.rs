@@ -4,13 +4,11 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use truemirror_host::wall_clock_ms;
 use truemirror_preflight::survey;
 use truemirror_readiness::{Depth, Finding, Report, Status, Verdict, cut_off_process};
 use truemirror_terminal::output::to_json;
 
-use super::commit_age;
 use crate::exit;
 use crate::operate::arguments::StatusArgs;
 use crate::operate::connection::findings::{missing_role, request_report};
@@ -106,7 +104,7 @@ async fn verdicts_of_process(
     Ok(report.mirrors)
 }
 
-/// The report of one process, completed with the facts that only other processes have.
+/// The report of one process, with a note if it would not accept a failover from this caller.
 async fn report_of(args: &StatusArgs, listener: &ServerArgs) -> Result<Report, OperateError> {
     let request = Depth::Lag.request(args.mirror.as_deref(), STATUS_TIMEOUT);
     let (report, missing_role) = tokio::join!(
@@ -118,9 +116,6 @@ async fn report_of(args: &StatusArgs, listener: &ServerArgs) -> Result<Report, O
     if let Some(verdict) = verdicts.iter_mut().max_by_key(|verdict| verdict.leads()) {
         verdict.findings.extend(missing_role);
     }
-
-    let leading = verdicts.iter_mut().filter(|verdict| verdict.leads());
-    join_all(leading.map(|verdict| commit_age::add(verdict, listener))).await;
     Ok(report)
 }
 
