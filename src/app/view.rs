@@ -313,14 +313,12 @@ impl View {
 
     /// The status of the data path, with what the state topic and the jobs know.
     fn mirror_status(&self, mirror: &MirrorView) -> MirrorStatus {
-        let model = self.states.model();
         let name = &mirror.configured.name;
         let mut status = MirrorStatus::clone(&mirror.status.borrow());
 
         self.show_partitions(name, &mut status);
         status.pair = self.states.pairing(name).map(|pairing| pairing.status());
         status.jobs = mirror.context.jobs.view();
-        status.switch = model.switch(name).and_then(|switch| switch.words());
         status.write_fence = mirror.write_fence.notice();
         status.group_repeats = mirror.context.jobs.repeats();
         status.stop_estimate_seconds = Some(mirror.forecaster.failover_time().silent.as_secs_f64());

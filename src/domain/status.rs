@@ -146,8 +146,6 @@ pub struct MirrorStatus {
     pub group_repeats: Option<i64>,
     /// The estimated seconds that a failover of all topics takes if the source is unreachable.
     pub stop_estimate_seconds: Option<f64>,
-    /// The running switch, in words.
-    pub switch: Option<String>,
     /// The partitions that other processes mirror.
     pub elsewhere: Vec<RecordedPartition>,
 }
@@ -162,8 +160,6 @@ pub struct PairStatus {
     /// True if both mirrors are configured as each other's pair, and each topic is copied by one of
     /// them.
     pub is_well: bool,
-    /// The state of the pair in words, including the topics that wait and what to do about them.
-    pub summary: String,
 }
 
 /// A sync job of a mirror.

@@ -75,8 +75,6 @@ struct MirrorJson<'s> {
     write_fence: Option<&'s str>,
     group_repeated_records: Option<i64>,
     stop_estimate_seconds: Option<f64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    switch: Option<&'s str>,
     /// The topics whose configs truemirror overrides while it mirrors them.
     held_topics: Vec<HeldTopicJson<'s>>,
     /// Records that producers wrote to the source after mirroring of their topic was stopped.
@@ -105,7 +103,6 @@ struct PairJson<'s> {
     name: &'s str,
     active: Option<&'static str>,
     well: bool,
-    summary: &'s str,
 }
 
 #[derive(Serialize)]
@@ -144,9 +141,6 @@ pub(super) struct ReasonJson {
     reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason_code: Option<String>,
-    /// True if truemirror is repairing the cause automatically, so that no operator needs to act.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    under_repair: bool,
 }
 
 impl ReasonJson {
@@ -154,7 +148,6 @@ impl ReasonJson {
         Self {
             reason: reason.map(Reason::message),
             reason_code: reason.and_then(Reason::code_name).map(str::to_owned),
-            under_repair: reason.is_some_and(Reason::is_repaired_automatically),
         }
     }
 }
@@ -280,14 +273,12 @@ fn mirror<'s>(mirror: &'s MirrorStatus, recorded: Option<&'s RecordedMirror>) ->
             name: &pair.name,
             active: pair.active,
             well: pair.is_well,
-            summary: &pair.summary,
         }),
         topic_errors: mirror.topic_errors.iter().map(topic_error).collect(),
         jobs: mirror.jobs.iter().map(job).collect(),
         write_fence: mirror.write_fence.as_deref(),
         group_repeated_records: mirror.group_repeats,
         stop_estimate_seconds: mirror.stop_estimate_seconds,
-        switch: mirror.switch.as_deref(),
         held_topics: held_topics.map(held_topic).collect(),
         writes_after_stop: writes_after_stop
             .map(|(topic, writes)| late_writes(topic, writes))

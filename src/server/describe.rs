@@ -139,14 +139,12 @@ impl MirrorService {
         let recorded_mirror = model.mirror(&name);
         let switch = model.switch(&name).filter(|switch| !switch.step.is_over());
         let jobs = status.into_iter().flat_map(|mirror| &mirror.jobs);
-        let pair = status.and_then(|mirror| mirror.pair.as_ref());
         let source_error = status.and_then(|mirror| mirror.source.last_error.as_deref());
 
         DescribedMirror {
             switch: SwitchFields::of(switch.as_deref()),
             topics: topics.collect(),
             jobs: jobs.map(describe_job).collect(),
-            pair_summary: pair.map(|pair| Arc::from(pair.summary.as_str())),
             desired_state: desired_state_of_mirror(&records),
             write_fence: describe_write_fence(status, &records).map(Arc::from),
             source_bootstrap: self

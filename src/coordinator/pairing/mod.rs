@@ -455,9 +455,7 @@ impl Pairing {
     }
 
     pub fn status(&self) -> PairStatus {
-        self.names.status(&self.plan(), |mirror, topics| {
-            self.records().start_step(mirror, topics)
-        })
+        self.names.status(&self.plan())
     }
 
     fn their_failover(&self, topic: &Arc<str>) -> Option<FailoverPoint> {

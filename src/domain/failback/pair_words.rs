@@ -1,16 +1,11 @@
-//! The messages that describe a pair to the operator: which cluster is active, why a topic is not
-//! being mirrored, and what to do about it. `planner` makes the decisions; this file only puts them
-//! into words.
+//! The messages that describe a pair to the operator: why a topic is not being mirrored, and what
+//! to do about it. `planner` makes the decisions; this file only puts them into words.
 
 use std::sync::Arc;
 
-use super::planner::{Act, Plan, WaitCause};
+use super::planner::{Act, Plan, TopicPlan, WaitCause};
 use super::snapshot::{Direction, Link};
-use crate::names::abridged;
 use crate::status::PairStatus;
-
-/// The maximum number of topics that a message lists.
-const NAMED: usize = 5;
 
 /// The names used in the messages about one mirror.
 #[derive(Clone, Debug)]
@@ -208,128 +203,25 @@ impl Names {
         Some(format!("{fault}; {remedy}"))
     }
 
-    /// Summarizes the pair for the status output. `start` returns the instruction for starting the
-    /// given topics in the given mirror.
-    pub fn status(
-        &self,
-        plan: &Plan,
-        start: impl Fn(&Arc<str>, &[Arc<str>]) -> String,
-    ) -> PairStatus {
-        let TopicLists {
-            at_source,
-            at_destination,
-            idle,
-            waiting,
-        } = TopicLists::of(plan);
-
-        let has_conflict = plan.topics_at(Direction::Conflict).next().is_some();
-        let (active, mut summary) = if has_conflict {
-            let conflict = format!(
-                "There is a conflict between {} and {}.",
-                self.source, self.destination
-            );
-            (Some("both"), conflict)
-        } else {
-            self.active_cluster(&at_source, &at_destination)
+    pub fn status(&self, plan: &Plan) -> PairStatus {
+        let has = |direction| plan.topics_at(direction).next().is_some();
+        let active = match (has(Direction::Source), has(Direction::Destination)) {
+            _ if has(Direction::Conflict) => Some("both"),
+            (true, true) => Some("both"),
+            (true, false) => Some("source"),
+            (false, true) => Some("destination"),
+            (false, false) => None,
         };
 
-        if !idle.is_empty() {
-            summary.push_str(&format!(
-                " truemirror is not currently mirroring {}.",
-                abridged(&idle, NAMED)
-            ));
-        }
-        for (reason, names) in &waiting {
-            let named = names.get(..NAMED).unwrap_or(names);
-            let reason = self.reason(*reason, |mirror| start(mirror, named));
-            summary.push_str(&format!(
-                " truemirror is not mirroring {}: {reason}.",
-                abridged(names, NAMED)
-            ));
-        }
-        if let Some(fault) = self.sentence(plan.link) {
-            summary.push_str(&format!(" Note: {fault}."));
-        }
-
+        let is_well = |topic: &TopicPlan| {
+            let waits = matches!(topic.act, Act::Wait(reason) if reason.needs_operator());
+            let is_copied = topic.phase.is_unfinished() || topic.phase_of_pair.is_unfinished();
+            !waits && (is_copied || topic.direction.side().is_none())
+        };
         PairStatus {
             name: Arc::clone(&self.pair),
             active,
-            is_well: plan.link == Link::Mutual && idle.is_empty() && waiting.is_empty(),
-            summary,
-        }
-    }
-
-    /// The value of [`PairStatus::active`], and the same in words.
-    fn active_cluster(
-        &self,
-        at_source: &[Arc<str>],
-        at_destination: &[Arc<str>],
-    ) -> (Option<&'static str>, String) {
-        let source = &self.source;
-        let destination = &self.destination;
-        let roles = |active: &str, standby: &str| {
-            format!("The active cluster is {active}, and {standby} is its standby.")
-        };
-
-        match (at_source, at_destination) {
-            ([], []) => (None, "The active cluster is not known yet.".to_owned()),
-            (_, []) => (Some("source"), roles(source, destination)),
-            ([], _) => (Some("destination"), roles(destination, source)),
-            _ => (
-                Some("both"),
-                format!(
-                    "Each topic has one active cluster: {source} for {}; {destination} for {}.",
-                    abridged(at_source, NAMED),
-                    abridged(at_destination, NAMED)
-                ),
-            ),
-        }
-    }
-}
-
-/// The topics of a plan, grouped as in the summary of a pair.
-#[derive(Default)]
-struct TopicLists {
-    at_source: Vec<Arc<str>>,
-    at_destination: Vec<Arc<str>>,
-    /// These topics have an active cluster, but neither mirror copies them.
-    idle: Vec<Arc<str>>,
-    /// The topics that wait for an operator, by reason. They are in no other list.
-    waiting: Vec<(WaitCause, Vec<Arc<str>>)>,
-}
-
-impl TopicLists {
-    fn of(plan: &Plan) -> Self {
-        let mut lists = Self::default();
-        for (name, topic) in &plan.topics {
-            let name = Arc::clone(name);
-            if let Act::Wait(reason) = topic.act
-                && reason.needs_operator()
-            {
-                lists.add_waiting(reason, name);
-                continue;
-            }
-
-            match topic.direction {
-                Direction::Source => lists.at_source.push(Arc::clone(&name)),
-                Direction::Destination => lists.at_destination.push(Arc::clone(&name)),
-                Direction::Conflict | Direction::Open => continue,
-            }
-            if !topic.phase.is_unfinished() && !topic.phase_of_pair.is_unfinished() {
-                lists.idle.push(name);
-            }
-        }
-        lists
-    }
-
-    fn add_waiting(&mut self, reason: WaitCause, name: Arc<str>) {
-        match self
-            .waiting
-            .iter_mut()
-            .find(|(listed, _)| *listed == reason)
-        {
-            Some((_, names)) => names.push(name),
-            None => self.waiting.push((reason, vec![name])),
+            is_well: plan.link == Link::Mutual && plan.topics.values().all(is_well),
         }
     }
 }
@@ -371,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_shows_the_active_cluster_and_the_waiting_topics() {
+    fn the_status_shows_the_active_cluster_and_whether_a_topic_waits() {
         let names = Names {
             mirror: "m".into(),
             pair: "p".into(),
@@ -414,10 +306,7 @@ mod tests {
                 is_switching_all: false,
                 state_topics: Default::default(),
             });
-            names.status(&plan, |mirror, topics| {
-                let topics = topics.join(",");
-                format!("run truemirror start --mirror {mirror} --topics {topics}")
-            })
+            names.status(&plan)
         };
         let standby = status(&[("a", false)], &[]);
         assert_eq!(
@@ -425,22 +314,13 @@ mod tests {
             (Some("destination"), true)
         );
         assert_eq!(
-            standby.summary,
-            "The active cluster is us:9092, and eu:9092 is its standby."
-        );
-        assert_eq!(
-            status(&[("a", true), ("b", false)], &[]).summary,
-            "Each topic has one active cluster: eu:9092 for a; us:9092 for b."
+            status(&[("a", true), ("b", false)], &[]).active,
+            Some("both")
         );
         let undecided = status(&[("a", true)], &["c"]);
         assert_eq!(
             (undecided.active, undecided.is_well),
             (Some("source"), false)
-        );
-        assert!(
-            undecided
-                .summary
-                .contains("truemirror start --mirror m --topics c")
         );
     }
 }

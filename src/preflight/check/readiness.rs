@@ -43,7 +43,10 @@ pub(super) async fn check(
 
     if let Some(pairing) = &pairing {
         match pairing.names.fault(pairing.link()) {
-            None => report.ok("pair", pairing.status().summary),
+            None => report.ok(
+                "pair",
+                format!("the reverse mirror is {}", pairing.names.pair),
+            ),
             Some((found, remedy)) if is_unreadable => {
                 report.fail("pair", found, remedy).brief.grantee = reader.grantee();
             }

@@ -169,8 +169,6 @@ wire_struct! {
         /// Ours: a description of the ACLs with which a switch has denied writes on the source,
         /// with the command that removes them; or null.
         1030 => write_fence: Option<Arc<str>> [0..],
-        /// Ours: which cluster is active, in words, if the mirror is part of a pair.
-        1040 => pair_summary: Option<Arc<str>> [0..],
     }
 }
 

@@ -2,9 +2,10 @@
 //! failover, and the two mirrors must never copy the same topic at the same time.
 
 use super::round_trips::ids;
+use crate::eventually;
 use crate::support::daemon::{Daemon, config};
 use crate::support::kafka::{KafkaCluster, shared_pair, unique};
-use crate::support::operate::{done, offline, operate, refused, text};
+use crate::support::operate::{check, done, offline, operate, refused, text};
 use crate::support::poll_until;
 use crate::support::process::free_port;
 use crate::support::producer::records;
@@ -174,12 +175,11 @@ async fn the_reverse_mirror_automatically_starts_each_topic_that_the_forward_mir
     produce(a, &topic, 0, &records(1, 10)).await;
     let (mut forth, mut back) = start_pair(a, b, &[&topic, &twin], "").await;
 
-    forth
-        .wait_until("both mirrors name each other", |status| {
-            let summary = status["mirrors"][0]["pair"]["summary"].as_str();
-            summary.is_some_and(|summary| !summary.contains("Note:"))
-        })
-        .await;
+    eventually!(
+        "both mirrors name each other",
+        [checked = check(&forth.config_file(), &[]).await.1],
+        checked.contains("the reverse mirror is test-back")
+    );
     produce(a, &twin, 0, &records(1, 1)).await;
     for name in [&topic, &twin] {
         wait_in(&mut forth, name, 0, "MIRRORING").await;

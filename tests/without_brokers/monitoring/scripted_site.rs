@@ -103,7 +103,6 @@ impl Site {
             name: own.pair.as_deref().unwrap().into(),
             active: None,
             is_well: true,
-            summary: String::new(),
         });
         site.moment.mirror.clone_from(&own.mirror);
         site.moment.roles = Some(Roles::Active(Side::Source));

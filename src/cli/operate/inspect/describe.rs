@@ -4,7 +4,6 @@
 
 use truemirror_readiness::{Depth, Verdict};
 use truemirror_terminal::selection::Selection;
-use truemirror_wire::mirror_rpc::DescribedMirror;
 
 use super::applications;
 use crate::operate::arguments::DescribeFlags;
@@ -91,22 +90,19 @@ async fn request_verdicts(
     mirror: Option<&str>,
     gathered: &MergedDescriptions,
 ) -> Vec<Verdict> {
-    let needs_clusters = |described: &DescribedMirror| {
-        let has_rescue_topic = described
-            .topics
-            .iter()
-            .any(|topic| topic.rescue_topic.is_some());
-        has_rescue_topic || (mirror.is_none() && described.pair_summary.is_some())
+    let verdicts_at = async |depth: Depth| {
+        let request = depth.request(mirror, SEARCH_TIMEOUT);
+        let report = request_report(listener, &request, 3 * SEARCH_TIMEOUT).await;
+        report.unwrap_or_default().mirrors
     };
-    let depth = if gathered.mirrors.iter().any(needs_clusters) {
-        Depth::Contact
-    } else {
-        Depth::Names
-    };
+    let verdicts = verdicts_at(Depth::Names).await;
 
-    let request = depth.request(mirror, SEARCH_TIMEOUT);
-    let report = request_report(listener, &request, 3 * SEARCH_TIMEOUT).await;
-    report.unwrap_or_default().mirrors
+    let mut topics = gathered.mirrors.iter().flat_map(|mirror| &mirror.topics);
+    let has_other_site = mirror.is_none() && verdicts.iter().any(|one| one.pair.is_some());
+    if has_other_site || topics.any(|topic| topic.rescue_topic.is_some()) {
+        return verdicts_at(Depth::Contact).await;
+    }
+    verdicts
 }
 
 async fn gather_at_other_site(

@@ -216,7 +216,7 @@ impl Description<'_> {
     }
 
     /// Appends each mirror's errors, its running switch, its write fence on the source and the
-    /// summary of both mirroring directions. Then appends the processes that did not respond.
+    /// roles of a pair's clusters. Then appends the processes that did not respond.
     fn append_mirror_notes(&self, out: &mut String) {
         for mirror in &self.gathered.mirrors {
             let name = &mirror.mirror_name;
@@ -241,11 +241,19 @@ impl Description<'_> {
             if let Some(fence) = &mirror.write_fence {
                 out.push_str(&format!("mirror {name}: {fence}\n"));
             }
-            // The mirrors of both directions report the same summary, so print only the local one.
-            if let Some(summary) = &mirror.pair_summary
-                && self.verdict(mirror).is_none_or(|verdict| verdict.is_local)
+            if let Some(Verdict {
+                pair: Some(_),
+                source,
+                destination,
+                ..
+            }) = self.verdict(mirror)
+                && source.active_topics > 0
+                && destination.active_topics == 0
             {
-                out.push_str(&format!("{summary}\n"));
+                out.push_str(&format!(
+                    "The active cluster is {}, and {} is its standby.\n",
+                    source.name, destination.name
+                ));
             }
             for job in &mirror.jobs {
                 if let Some(message) = &job.error_message {
