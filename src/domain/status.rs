@@ -1,8 +1,11 @@
 //! The status of a running truemirror process, its mirrors and their partitions, as plain values.
-//! Other crates format it for the CLI, the HTTP API and the status page.
+//! Other crates format it for the CLI, the HTTP API and the status page. The names of the fields
+//! that are serialized are those of `/api/v1/status`, on which programs rely.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use serde::Serialize;
 
 use crate::reasons::Reason;
 use crate::state_topic::source_watch::LateWrites;
@@ -31,7 +34,7 @@ pub struct Status {
 
 /// The consumer group through which the truemirror processes share their work, as this process
 /// knows it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct GroupStatus {
     /// The group's id.
     pub id: String,
@@ -45,7 +48,7 @@ pub struct GroupStatus {
 }
 
 /// One member of the group, with its data from the last join.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MemberStatus {
     /// Its name.
     pub sidecar: String,
@@ -109,7 +112,7 @@ impl RecordedMirror {
 }
 
 /// One cluster as this process sees it.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct ClusterStatus {
     /// The configured bootstrap servers, `host:port`.
     pub bootstrap_servers: Vec<String>,
@@ -151,7 +154,7 @@ pub struct MirrorStatus {
 }
 
 /// The state of a pair.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PairStatus {
     /// The mirror in the other direction.
     pub name: Arc<str>,
@@ -159,11 +162,13 @@ pub struct PairStatus {
     pub active: Option<&'static str>,
     /// True if both mirrors are configured as each other's pair, and each topic is copied by one of
     /// them.
+    #[serde(rename = "well")]
     pub is_well: bool,
 }
 
 /// A sync job of a mirror.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum JobName {
     /// Copies topic configs.
     Configs,
@@ -206,9 +211,10 @@ impl JobName {
 }
 
 /// The status of a sync job.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct JobStatus {
     /// The job.
+    #[serde(rename = "name")]
     pub job: JobName,
     /// The time of the last complete run, in milliseconds since 1970.
     pub last_success_ms: Option<i64>,
@@ -236,15 +242,17 @@ pub struct TopicError {
 }
 
 /// One mirrored partition. Unknown offsets are absent.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct PartitionStatus {
     /// The topic.
     pub topic: Arc<str>,
     /// The partition's index.
     pub partition: i32,
     /// Its state.
+    #[serde(skip)]
     pub state: PartitionState,
     /// Why the partition is FAILED or waits.
+    #[serde(skip)]
     pub reason: Option<Arc<Reason>>,
     /// Number of retries in a row.
     pub retry_attempt: u32,
@@ -263,6 +271,7 @@ pub struct PartitionStatus {
     /// The destination's high watermark, exclusive. Records below it are mirrored.
     pub destination_high_watermark: Option<i64>,
     /// Offsets between the destination's high watermark and the source's last stable offset.
+    #[serde(skip)]
     pub lag_records: Option<i64>,
     /// Offsets between the source's last stable offset and its high watermark, which wait for open
     /// transactions.
@@ -272,6 +281,7 @@ pub struct PartitionStatus {
     /// Seconds the copy is behind; 0 while source and copy are equal.
     pub lag_seconds: Option<f64>,
     /// The last comparison of the copy with its source.
+    #[serde(skip)]
     pub verified: Option<VerifiedStatus>,
     /// Records that the destination has acknowledged since the partition was assigned to this
     /// process.
@@ -330,7 +340,7 @@ impl PartitionStatus {
 }
 
 /// An open transaction at the source. It blocks all records after its first one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct OpenTransaction {
     /// Its producer.
     pub producer_id: ProducerId,

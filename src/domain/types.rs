@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use serde::Serialize;
+
 /// The maximum length of a topic name (`Topic.MAX_NAME_LENGTH`).
 pub const LONGEST_NAME: usize = 249;
 
 /// A broker's `node.id` within one cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
 pub struct BrokerId(pub i32);
 
 impl fmt::Display for BrokerId {
@@ -37,7 +39,7 @@ impl fmt::Display for LeaderEpoch {
 }
 
 /// A producer id; -1 for a producer that is not idempotent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
 pub struct ProducerId(pub i64);
 
 impl ProducerId {

@@ -5,6 +5,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use serde::Serialize;
+
 use crate::types::{ProducerId, TopicId};
 
 /// The watch on a source topic. It lasts from the completion of the stop until mirroring starts
@@ -46,7 +48,7 @@ impl WatchedPartition {
 }
 
 /// A producer that wrote to the source after the stop.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LateProducer {
     /// The id in its batches.
     pub producer_id: ProducerId,
