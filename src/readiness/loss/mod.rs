@@ -340,6 +340,10 @@ impl LossMeter<'_> {
             && age.is_some_and(|age| age <= FRESH_OBSERVATION);
         if is_confirmed || is_watched {
             Count::exactly(0)
+        } else if self.effort == Effort::Estimate {
+            // The size of the log would be a bound too, but it reads as if those records were at
+            // risk. After a switch, the time often does not suffice to compare all partitions.
+            Count::UNKNOWN
         } else {
             overlap.offsets_after(0)
         }

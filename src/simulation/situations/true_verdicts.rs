@@ -221,6 +221,27 @@ fn the_remedy_for_many_topics_names_the_first_twenty_and_then_the_others() {
 }
 
 #[test]
+fn logs_that_could_not_be_compared_after_a_switch_do_not_count_as_lost() {
+    const FETCH: i16 = 1;
+
+    play(async |stage| {
+        start_pair(stage).await;
+        stage.kill(EAST).await;
+        stage.operate(WEST, "switch --to west --yes").await;
+        stage
+            .expect(WEST, "status", 1, "would lose no records")
+            .await;
+
+        stage
+            .east
+            .change(|state| state.faults.failing_api = Some(FETCH));
+        stage
+            .expect(WEST, "status", 1, "would lose an unknown number")
+            .await;
+    });
+}
+
+#[test]
 fn status_does_not_suggest_a_reverse_mirror_for_prefixed_topics() {
     play(async |stage| {
         start_mirror(stage, "topics.prefix = 'east.'").await;

@@ -146,9 +146,12 @@ fn measured_loss(facts: &MirrorFacts<'_>, topic: &Arc<str>) -> Loss {
 
     let losses = partitions.iter().map(|partition| {
         let uncopied = facts.details.uncopied.get(partition);
-        let records = uncopied.map_or(Count::UNKNOWN, |uncopied| uncopied.records);
+        let (records, reason) = match uncopied {
+            Some(uncopied) => (uncopied.records, Unknown::NotChecked),
+            None => (Count::UNKNOWN, Unknown::NoLeader),
+        };
         let age = age_of(facts, partition).filter(|_| !awaits_replica(facts, partition));
-        Loss::new(records, age, Unknown::NoLeader)
+        Loss::new(records, age, reason)
     });
     losses.sum()
 }
