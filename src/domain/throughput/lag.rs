@@ -11,37 +11,30 @@
 /// It needs constant memory: two times and one offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UpToDate<T> {
-    at: T,
-    /// A last stable offset of the source that the copy has not reached yet, and when it was read.
+    at: Option<T>,
+    /// An offset of the source that the copy has not reached yet, and when it was read.
     waits_for: Option<(i64, T)>,
 }
 
 impl<T: Copy + Ord> UpToDate<T> {
-    /// Starts with a lag of 0 at `now`.
-    pub fn new(now: T) -> Self {
-        Self {
-            at: now,
-            waits_for: None,
-        }
-    }
+    /// Nothing is assumed about the time before the first measurement.
+    pub const UNKNOWN: Self = Self {
+        at: None,
+        waits_for: None,
+    };
 
     /// Returns the latest time for which the copy is known to be complete. The lag since this time
     /// is never too short, and too long by at most the time between two measurements.
-    pub fn at(&self) -> T {
+    pub fn at(&self) -> Option<T> {
         self.at
     }
 
-    /// Adds a measurement: the source had `source_last_stable_offset` at `heard_at`, and the
-    /// destination has `destination_high_watermark` now.
-    pub fn look(
-        &mut self,
-        heard_at: T,
-        source_last_stable_offset: i64,
-        destination_high_watermark: i64,
-    ) {
+    /// Adds a measurement: the source had `source_end` at `heard_at`, and the destination
+    /// has `destination_high_watermark` now.
+    pub fn look(&mut self, heard_at: T, source_end: i64, destination_high_watermark: i64) {
         let has = |offset: i64| destination_high_watermark >= offset;
-        if has(source_last_stable_offset) {
-            self.at = self.at.max(heard_at);
+        if has(source_end) {
+            self.at = self.at.max(Some(heard_at));
             self.waits_for = None;
             return;
         }
@@ -50,41 +43,9 @@ impl<T: Copy + Ord> UpToDate<T> {
             if !has(awaited_offset) {
                 return;
             }
-            self.at = self.at.max(awaited_at);
+            self.at = self.at.max(Some(awaited_at));
         }
-        self.waits_for = Some((source_last_stable_offset, heard_at));
-    }
-}
-
-/// The last time at which the copy was seen to have every offset of the source. Unlike
-/// [`UpToDate`], it assumes nothing about the time before its first measurement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Completeness<T>(UpToDate<Option<T>>);
-
-impl<T: Copy + Ord> Default for Completeness<T> {
-    fn default() -> Self {
-        Self(UpToDate::new(None))
-    }
-}
-
-impl<T: Copy + Ord> Completeness<T> {
-    pub fn at(&self) -> Option<T> {
-        self.0.at()
-    }
-
-    /// Adds a measurement: the source had `source_high_watermark` at `heard_at`, and the
-    /// destination has `destination_high_watermark` now.
-    pub fn look(
-        &mut self,
-        heard_at: T,
-        source_high_watermark: i64,
-        destination_high_watermark: i64,
-    ) {
-        self.0.look(
-            Some(heard_at),
-            source_high_watermark,
-            destination_high_watermark,
-        );
+        self.waits_for = Some((source_end, heard_at));
     }
 }
 
@@ -94,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_time_lag_is_unknown_until_the_copy_reaches_an_observed_source_end_offset() {
-        let mut completeness = Completeness::default();
+        let mut completeness = UpToDate::UNKNOWN;
         for (heard_at, source_end, copy_end, expected) in [
             (1, 100, 40, None),
             (2, 120, 99, None),
@@ -132,24 +93,25 @@ mod tests {
             (14, 120, 99, 13),
             (15, 99, 99, 15),
         ];
-        let mut lag = UpToDate::new(0);
+        let mut lag = UpToDate::UNKNOWN;
         for (now, source, destination, since) in looks {
             lag.look(now, source, destination);
-            assert_eq!(lag.at(), since, "at {now}");
+            assert_eq!(lag.at(), Some(since), "at {now}");
         }
     }
 
     #[test]
     fn an_old_observation_does_not_lower_the_lag() {
-        let mut lag = UpToDate::new(5);
+        let mut lag = UpToDate::UNKNOWN;
+        lag.look(5, 10, 10);
         lag.look(3, 10, 10);
-        assert_eq!(lag.at(), 5);
+        assert_eq!(lag.at(), Some(5));
     }
 
     proptest::proptest! {
         #[test]
         fn the_time_lag_is_never_underestimated(steps in proptest::collection::vec((0_i64..20, 0_i64..20), 1..60)) {
-            let mut lag = UpToDate::new(0_usize);
+            let mut lag = UpToDate::UNKNOWN;
             // The source's end offset at each time.
             let mut had = vec![0_i64];
             let mut source = 0_i64;
@@ -159,7 +121,7 @@ mod tests {
                 destination = source.min(destination + copied);
                 had.push(source);
                 lag.look(step + 1, source, destination);
-                proptest::prop_assert!(had[lag.at()] <= destination);
+                proptest::prop_assert!(had[lag.at().unwrap_or(0)] <= destination);
             }
         }
     }

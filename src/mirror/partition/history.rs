@@ -12,7 +12,7 @@ use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_domain::throughput::lag::{Completeness, UpToDate};
+use truemirror_domain::throughput::lag::UpToDate;
 use truemirror_domain::types::TopicId;
 use truemirror_verify::PartitionHistory;
 use truemirror_verify::alignment::EqualLogs;
@@ -247,13 +247,13 @@ impl Partition {
             self.source_ends_at = None;
             self.stop_account = None;
             self.tail = Tail::default();
-            self.completeness = Completeness::default();
+            self.completeness = UpToDate::UNKNOWN;
 
             // Nothing was due while clients used the topic here. A retry after a failure keeps
             // its lag, or a partition that fails again and again would never look late.
             if self.recorded.value().state == PartitionState::Stopped {
                 self.due_since = Instant::now();
-                self.up_to_date = UpToDate::new(None);
+                self.up_to_date = UpToDate::UNKNOWN;
             }
         }
         if let Some(divergence) = write.divergence

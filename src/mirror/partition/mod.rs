@@ -40,7 +40,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::throughput::hole_pace::HolePace;
-use truemirror_domain::throughput::lag::{Completeness, UpToDate};
+use truemirror_domain::throughput::lag::UpToDate;
 use truemirror_domain::topics::desired::{TopicGate, TopicIdentity, compare_topic_ids};
 use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 use truemirror_host::random::random;
@@ -123,9 +123,9 @@ pub(crate) struct Partition {
     due_since: Instant,
     /// When the destination last had everything up to the source's last stable offset. `None` until
     /// this process has seen such a moment.
-    up_to_date: UpToDate<Option<Instant>>,
+    up_to_date: UpToDate<Instant>,
     /// When the destination was last seen to have every offset of the source.
-    completeness: Completeness<Instant>,
+    completeness: UpToDate<Instant>,
     /// The source has acknowledged records above its high watermark, which no fetch shows.
     has_unreplicated_source: bool,
     progress: Progress<Instant>,
@@ -196,8 +196,8 @@ impl Partition {
             kept_below: 0,
             ignored_source_start: None,
             due_since: Instant::now(),
-            up_to_date: UpToDate::new(None),
-            completeness: Completeness::default(),
+            up_to_date: UpToDate::UNKNOWN,
+            completeness: UpToDate::UNKNOWN,
             has_unreplicated_source: false,
             progress: Progress::new(Instant::now()),
             last_failure: None,
@@ -612,7 +612,7 @@ impl Partition {
                 now
             };
             self.up_to_date
-                .look(Some(known_at), source.last_stable_offset, copied);
+                .look(known_at, source.last_stable_offset, copied);
         }
         self.update_completeness();
     }
