@@ -3,11 +3,11 @@
 //! caller has fetched, to the field names of `/api/v1/status`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::Serialize;
 use truemirror_domain::records::verification::fraction;
 use truemirror_wire::mirror_rpc::{DescribedMirror, DescribedMirrorPartition};
+use truemirror_wire::optional::{known, known_seconds};
 
 use super::status_json::ReasonJson;
 
@@ -102,26 +102,16 @@ fn partition<'a>(topic: &'a str, described: &'a DescribedMirrorPartition) -> Par
         state: &described.state_value,
         reason: ReasonJson::of(described.reason.as_deref()),
         retry_attempt: described.retry_attempt.max(0),
-        next_retry_seconds: seconds(described.next_retry_ms),
+        next_retry_seconds: known_seconds(described.next_retry_ms),
         // A negative `retry_attempt` is the protocol's way to say that a failure is not retried.
         permanent: described.retry_attempt < 0,
         source_last_stable_offset: known(described.source_offset),
         destination_high_watermark: known(described.destination_offset),
         lag_records: known(described.lag),
         undecided_records: known(described.undecided_records),
-        lag_seconds: seconds(described.lag_ms),
+        lag_seconds: known_seconds(described.lag_ms),
         verified_share: fraction(described.verified_share),
         verified_offset: known(described.verified_offset),
-        last_verified_seconds: seconds(described.last_verified_ms),
+        last_verified_seconds: known_seconds(described.last_verified_ms),
     }
-}
-
-/// Returns `None` for a negative value, because the protocol uses -1 for an unknown one.
-fn known(figure: i64) -> Option<i64> {
-    (figure >= 0).then_some(figure)
-}
-
-/// Converts milliseconds to seconds. Returns `None` for a negative time, which means unknown.
-fn seconds(millis: i64) -> Option<f64> {
-    Some(Duration::from_millis(millis.try_into().ok()?).as_secs_f64())
 }

@@ -9,6 +9,7 @@ use truemirror_domain::state_topic::failover::{
     Ending, FailoverNote, FailoverResult, SourceAtEnd, StoppedPartition,
 };
 
+use crate::optional::{known, known_duration};
 use crate::schema::wire_struct;
 
 /// The number for a value that is not known.
@@ -109,14 +110,6 @@ pub(crate) fn age_to_millis(age: Option<Duration>) -> i64 {
     })
 }
 
-pub(crate) fn age_from_millis(millis: i64) -> Option<Duration> {
-    u64::try_from(millis).ok().map(Duration::from_millis)
-}
-
-fn known(number: i64) -> Option<i64> {
-    (number >= 0).then_some(number)
-}
-
 impl StopFields {
     pub fn of(note: &FailoverNote) -> Self {
         let result = note.result.as_ref();
@@ -152,7 +145,7 @@ impl StopFields {
         let result = self.partitions.map(|partitions| FailoverResult {
             source,
             omits_incomplete_partitions: self.omits_incomplete_partitions,
-            refresh_interval: age_from_millis(self.refresh_interval_ms).unwrap_or_default(),
+            refresh_interval: known_duration(self.refresh_interval_ms).unwrap_or_default(),
             partitions: partitions
                 .iter()
                 .map(|fields| (fields.partition_index, fields.to_partition()))
@@ -202,7 +195,7 @@ impl StoppedPartitionFields {
             most_records: known(self.most_records),
             decided_records: self.decided_records,
             open_transactions: self.open_transactions,
-            age: age_from_millis(self.age_ms),
+            age: known_duration(self.age_ms),
             began_at_ms: known(self.began_at_ms),
             unconfirmed: self.unconfirmed.offsets(),
         }

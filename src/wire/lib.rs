@@ -23,6 +23,7 @@ mod inflater;
 pub mod join;
 pub mod member_page;
 pub mod mirror_rpc;
+pub mod optional;
 pub mod paths;
 mod reason_text;
 pub mod recode;

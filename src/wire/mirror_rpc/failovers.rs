@@ -13,8 +13,9 @@ use truemirror_domain::types::TopicPartition;
 use crate::configs_record::MismatchesFields;
 use crate::error_code::ErrorCode;
 use crate::failover_record::{
-    StopFields, StoppedPartitionFields, UnconfirmedFields, age_from_millis, age_to_millis,
+    StopFields, StoppedPartitionFields, UnconfirmedFields, age_to_millis,
 };
+use crate::optional::known_duration;
 use crate::schema::{wire_api, wire_struct};
 use crate::switch_record::{SwitchOptionsFields, SwitchResult};
 
@@ -241,7 +242,7 @@ impl DescribeCopiesResponse {
     pub fn into_observations(self) -> Observations {
         let partitions = self.partitions.into_iter().map(|copy| {
             let observation = Observation {
-                age: age_from_millis(copy.age_ms),
+                age: known_duration(copy.age_ms),
                 stop: copy.stop.first().map(StoppedPartitionFields::to_partition),
                 unconfirmed: copy.unconfirmed.offsets(),
                 stall: copy.stall.map(|reason| Stall {

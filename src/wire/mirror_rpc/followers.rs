@@ -5,7 +5,8 @@ use std::sync::Arc;
 use truemirror_domain::failback::polls::{Progress, SeenPoll, SitePolls};
 
 use crate::error_code::ErrorCode;
-use crate::failover_record::{age_from_millis, age_to_millis};
+use crate::failover_record::age_to_millis;
+use crate::optional::known_duration;
 use crate::schema::{wire_api, wire_struct};
 
 const UNSTATED: i8 = 0;
@@ -78,13 +79,13 @@ impl DescribeFollowersResponse {
             let progress = match poll.progress {
                 SPLIT => Progress::Split,
                 NOT_HERE => Progress::NotHere,
-                BEHIND => Progress::Behind(age_from_millis(poll.behind_ms)?),
+                BEHIND => Progress::Behind(known_duration(poll.behind_ms)?),
                 HERE => Progress::Here,
                 _ => Progress::Unstated,
             };
             Some(SeenPoll {
                 topic: poll.topic_name,
-                age: age_from_millis(poll.age_ms)?,
+                age: known_duration(poll.age_ms)?,
                 progress,
             })
         });

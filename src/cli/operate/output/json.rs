@@ -11,9 +11,10 @@ use truemirror_terminal::output::to_json;
 use truemirror_wire::mirror_rpc::{
     DescribedMirrorJob, DescribedMirrorTopic, MirrorRemovals, MirrorTopicResult, TopicRemoval,
 };
+use truemirror_wire::optional::{known, known_seconds};
 
 use super::list::Summary;
-use super::show::{Row, desired_state_name, known_duration};
+use super::show::{Row, desired_state_name};
 use crate::operate::connection::messages::refusal;
 use crate::operate::removals::is_known;
 
@@ -128,15 +129,6 @@ struct CutJson {
     records: i64,
 }
 
-/// The protocol uses a negative number for an unknown value, whereas JSON uses null.
-fn known<T: PartialOrd + From<i8>>(number: T) -> Option<T> {
-    (number >= T::from(0)).then_some(number)
-}
-
-fn seconds(ms: i64) -> Option<f64> {
-    known_duration(ms).map(|time| time.as_secs_f64())
-}
-
 fn job(job: &DescribedMirrorJob) -> JobJson<'_> {
     JobJson {
         name: &job.name,
@@ -185,15 +177,15 @@ fn partition<'g>(row: &'g Row<'_>) -> PartitionJson<'g> {
         retry_attempt: partition.retry_attempt,
         error_message: reason.map(Reason::message),
         reason_code: reason.and_then(Reason::code_name).map(str::to_owned),
-        lag_seconds: seconds(partition.lag_ms),
+        lag_seconds: known_seconds(partition.lag_ms),
         undecided_records: known(partition.undecided_records),
         source_log_start_offset: known(partition.source_log_start_offset),
-        next_retry_seconds: seconds(partition.next_retry_ms),
+        next_retry_seconds: known_seconds(partition.next_retry_ms),
         sidecar: partition.sidecar.as_deref(),
         state_epoch: known(partition.state_epoch),
         verified_share: fraction(partition.verified_share),
         verified_offset: known(partition.verified_offset),
-        last_verified_seconds: seconds(partition.last_verified_ms),
+        last_verified_seconds: known_seconds(partition.last_verified_ms),
         desired_state: desired_state_name(row.topic.desired_state),
         source_reachable: row.mirror.source_reachable,
         held_configs: held_configs.collect(),

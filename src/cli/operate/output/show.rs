@@ -16,6 +16,7 @@ use truemirror_terminal::output::{counted, plain_table};
 use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
 };
+use truemirror_wire::optional::{known_duration, known_seconds};
 
 use crate::operate::arguments::DescribeFlags;
 use crate::operate::connection::members::{MergedDescriptions, Unresponsive};
@@ -73,13 +74,8 @@ fn offset(number: i64) -> Option<String> {
     (number >= 0).then(|| number.to_string())
 }
 
-/// Milliseconds as a time, if they are known.
-pub(crate) fn known_duration(ms: i64) -> Option<Duration> {
-    u64::try_from(ms).ok().map(Duration::from_millis)
-}
-
 fn seconds(ms: i64) -> Option<String> {
-    known_duration(ms).map(|time| format!("{:.1}", time.as_secs_f64()))
+    known_seconds(ms).map(|seconds| format!("{seconds:.1}"))
 }
 
 /// The name of a desired state by its number.

@@ -12,10 +12,11 @@ use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_readiness::SourceContact;
 use truemirror_terminal::output::{counted, plain_table};
 use truemirror_wire::mirror_rpc::{DescribedMirrorTopic, ForecastPartition};
+use truemirror_wire::optional::known_duration;
 
 use super::{CountedPartitions, Forecast};
 use crate::operate::output::causes::{by_cause, in_state};
-use crate::operate::output::show::{known_duration, state_of};
+use crate::operate::output::show::state_of;
 
 const UNKNOWN: &str = "unknown";
 
