@@ -29,20 +29,26 @@ use super::{page, peers, status_json};
 
 const METRICS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
-pub(super) const PATHS: &str = "\
-truemirror: paths of this endpoint
-
-/metrics        for Prometheus
-/livez          200 while the process is alive
-/readyz         200 when it is ready, otherwise 503 with the reason
-/api/v1/status  mirrors and partitions, as JSON
-/api/v1/peers   partitions of the other processes, as JSON
-/api/v1/history lag and throughput of the last six hours, as JSON
-/api/v1/readiness switch blockers and required actions, as JSON
-/api/v1/applications topics and groups with their clusters, as JSON
-/api/v1/overview the headline of the status page, as JSON
-/api/v1/active  the active cluster of a pair, or of its ?topic=, as JSON
-";
+/// Each path with its description for `/`.
+const PATHS: [(&str, &str); 11] = [
+    ("/", "the status page in a browser, otherwise this list"),
+    ("/metrics", "for Prometheus"),
+    ("/livez", "200 while the process is alive"),
+    ("/readyz", "200 when ready, otherwise 503 with the reason"),
+    ("/api/v1/status", "mirrors and partitions"),
+    ("/api/v1/peers", "partitions of the other processes"),
+    (
+        "/api/v1/history",
+        "lag and throughput of the last six hours",
+    ),
+    ("/api/v1/readiness", "switch blockers and required actions"),
+    ("/api/v1/applications", "topics and groups, by cluster"),
+    ("/api/v1/overview", "the headline of the status page"),
+    (
+        "/api/v1/active",
+        "the active cluster of a pair or a ?topic=",
+    ),
+];
 
 pub(super) struct Endpoint {
     sources: Sources,
@@ -86,19 +92,7 @@ impl Endpoint {
             return unauthorized();
         }
 
-        let is_known = matches!(
-            path,
-            "/" | "/metrics"
-                | "/livez"
-                | "/readyz"
-                | "/api/v1/status"
-                | "/api/v1/peers"
-                | "/api/v1/history"
-                | "/api/v1/readiness"
-                | "/api/v1/applications"
-                | "/api/v1/overview"
-                | "/api/v1/active"
-        );
+        let is_known = PATHS.iter().any(|(known, _)| *known == path);
         if is_known && !matches!(*method, Method::GET | Method::HEAD) {
             let message = "only GET is supported: this endpoint is read-only\n";
             let response = text(StatusCode::METHOD_NOT_ALLOWED, message);
@@ -109,7 +103,10 @@ impl Endpoint {
             "/" if is_page => {
                 page::response().unwrap_or_else(|error| internal_error(&error.to_string()))
             }
-            "/" => text(StatusCode::OK, PATHS),
+            "/" => {
+                let lines = PATHS.map(|(path, content)| format!("{path:21}{content}\n"));
+                text(StatusCode::OK, lines.concat())
+            }
             "/livez" => text(StatusCode::OK, "ok\n"),
             "/readyz" => readyz(&(self.sources.readiness)()),
             "/metrics" => self.metrics().await,

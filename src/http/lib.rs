@@ -222,7 +222,7 @@ mod tests {
     use truemirror_metrics::Metrics;
     use truemirror_security::{CertificateFacts, TlsClient};
 
-    use super::endpoint::{PATHS, accepts_gzip};
+    use super::endpoint::accepts_gzip;
     use super::*;
 
     struct Running {
@@ -422,7 +422,7 @@ mod tests {
             assert!(head.starts_with("HTTP/1.1 405 "), "{head}");
             let (head, body) = ask("GET /", "Accept: */*\r\n").await;
             assert_eq!(is_open, head.starts_with("HTTP/1.1 200 "), "{head}");
-            assert_eq!(is_open, body == PATHS);
+            assert_eq!(is_open, body.contains("\n/metrics "));
             let (head, _) = ask("GET /api/v1/history", BROWSER).await;
             assert_eq!(is_open, head.starts_with("HTTP/1.1 200 "), "{head}");
         }
