@@ -12,6 +12,9 @@ use super::stage::{Stage, log_of, produce};
 use super::table::{EAST, INTO_WEST, WEST, conflict, start_mirror, start_pair};
 use crate::kafka::Configs;
 
+const FETCH: i16 = 1;
+const DESCRIBE_PRODUCERS: i16 = 61;
+
 #[test]
 fn status_of_healthy_two_way_mirroring_under_load_needs_no_action() {
     play(async |stage| {
@@ -170,20 +173,23 @@ fn the_lag_after_a_switch_back_does_not_include_the_time_as_the_active_cluster()
 
         let switch = stage.run(EAST, "switch --to east --yes").await;
         assert_eq!(switch.exit_code, 0, "{switch:?}");
-        for _ in 0..300 {
-            produce(&stage.east, "orders", 1);
-            let described = stage.run(WEST, "describe --mirror east-to-west --json");
-            let printed = described.await.stdout;
-            for (_, rest) in printed
-                .lines()
-                .filter_map(|line| line.split_once("\"lag_seconds\": "))
-            {
-                let seconds = rest.trim_end_matches(',').parse().unwrap_or(0.0);
-                assert!(seconds < 60.0, "{printed}");
-            }
-            sleep(Duration::from_millis(100)).await;
-        }
-        assert!(stage.metric(WEST, "truemirror_lag_seconds") < 2.0);
+
+        // The mirror cannot catch up with these records, which would reset the lag.
+        produce(&stage.east, "orders", 1);
+        stage
+            .west
+            .change(|state| state.faults.failing_api = Some(DESCRIBE_PRODUCERS));
+        sleep(Duration::from_secs(20)).await;
+
+        let described = stage
+            .run(
+                WEST,
+                "describe --mirror east-to-west --topics orders --json",
+            )
+            .await;
+        let rows: serde_json::Value = serde_json::from_str(&described.stdout).unwrap();
+        let seconds = rows[0]["lagSeconds"].as_f64().unwrap();
+        assert!((10.0..30.0).contains(&seconds), "{rows}");
     });
 }
 
@@ -222,8 +228,6 @@ fn the_remedy_for_many_topics_names_the_first_twenty_and_then_the_others() {
 
 #[test]
 fn logs_that_could_not_be_compared_after_a_switch_do_not_count_as_lost() {
-    const FETCH: i16 = 1;
-
     play(async |stage| {
         start_pair(stage).await;
         stage.kill(EAST).await;
