@@ -2,7 +2,6 @@
 //! ports, starts the components, and shuts them down in order. The mirroring logic lives elsewhere.
 
 mod active_cluster;
-mod commit_age;
 mod connections;
 mod daemon;
 mod error;
@@ -10,6 +9,7 @@ mod followers;
 mod mirror_tasks;
 mod mirrors;
 mod other_processes;
+mod other_reports;
 mod owners;
 mod probes;
 mod reload;

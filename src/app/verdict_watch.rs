@@ -22,7 +22,8 @@ use truemirror_metrics::Metrics;
 use truemirror_readiness::{Depth, Finding, Severity, Verdict};
 use truemirror_sync::jobs::context::MirrorContext;
 
-use crate::verdicts::{LONGEST_TIMEOUT, Occasion};
+use crate::other_reports::LONGEST_TIMEOUT;
+use crate::verdicts::Occasion;
 use crate::view::{MirrorView, View};
 
 /// The interval between two periodic checks. With a session timeout of 10 s, a dead process at the

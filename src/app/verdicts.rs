@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use truemirror_domain::address::Address;
 use truemirror_domain::assign::offers::Paths;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::reasons::Code;
@@ -17,17 +16,13 @@ use truemirror_kafka::membership::Identity;
 use truemirror_readiness::{Depth, Measured, Report, Verdict};
 use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
+use crate::other_reports::{SHORT_TIMEOUT, timeout_of};
 use crate::view::{MirrorView, View};
 
-pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of each Kafka request for the report on consumer groups (`describe --groups`). It is
 /// short because the report takes several such requests, and the command that asked for it waits
 /// for all of them within its own timeout.
 const APPLICATIONS_TIMEOUT: Duration = Duration::from_secs(4);
-/// The timeout of an urgent readiness request, if the source has already been unresponsive for this
-/// long. It is also how long this process tries to reach the clusters on its own before it asks the
-/// other processes.
-const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Occasion {
@@ -44,26 +39,6 @@ fn unreachable_clusters(verdicts: &[Verdict]) -> usize {
 }
 
 impl View {
-    /// Asks another process for its report. That process does not forward the request again.
-    pub(crate) async fn ask(
-        &self,
-        address: &Address,
-        request: &DescribeReadinessRequest,
-    ) -> Option<Report> {
-        let request = DescribeReadinessRequest {
-            is_forwarded: true,
-            ..request.clone()
-        };
-        let limit = timeout_of(&request) + SHORT_TIMEOUT;
-
-        // The call gets a longer timeout, because a timeout would close the shared connection.
-        let call = self
-            .inspections
-            .call(address, &request, 3 * LONGEST_TIMEOUT);
-        let response = timeout(limit, call).await.ok()?.ok()?;
-        serde_json::from_slice(&response.report).ok()
-    }
-
     /// Returns the verdicts of the requested mirrors. A cluster is reported as unreachable only if
     /// no process can reach it.
     #[truemirror_host::boxed]
@@ -265,8 +240,4 @@ impl View {
             .await
             .filter(reaches_clusters)
     }
-}
-
-fn timeout_of(request: &DescribeReadinessRequest) -> Duration {
-    Duration::from_millis(request.timeout_ms.unsigned_abs().into()).min(LONGEST_TIMEOUT)
 }

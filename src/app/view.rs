@@ -2,7 +2,7 @@
 //! `/readyz`, the status report, and the gauges that are computed on each scrape.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -38,7 +38,6 @@ use truemirror_sync::configs::ConfigSync;
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 
-use crate::commit_age::FailedQueries;
 use crate::followers::Followers;
 use crate::owners::Owners;
 
@@ -105,7 +104,8 @@ pub(super) struct View {
     pub(super) started_ms: i64,
     /// Connections for requesting verdicts from other processes.
     pub(super) inspections: Arc<Peers>,
-    pub(super) failed_queries: FailedQueries,
+    /// When each process last failed to tell the age of the consumer offsets.
+    pub(super) failed_queries: Arc<Mutex<BTreeMap<Address, Instant>>>,
 }
 
 impl View {

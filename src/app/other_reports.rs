@@ -1,29 +1,52 @@
-//! Adds the age of the synced consumer offsets to a verdict. Only the process that syncs the offsets
-//! knows that age, so a process at the active site has to query one at the other site.
+//! Asks other processes for their reports, also for the age of the synced consumer offsets. Only the
+//! process that syncs the offsets knows that age, so the active site has to query the other site.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use truemirror_domain::address::Address;
 use truemirror_host::host_name;
-use truemirror_readiness::{Depth, Process, Verdict};
+use truemirror_readiness::{Depth, Process, Report, Verdict};
+use truemirror_wire::mirror_rpc::DescribeReadinessRequest;
 
 use crate::view::View;
 
+pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of an urgent readiness request, if the source has already been unresponsive for this
+/// long. It is also how long this process tries to reach the clusters on its own before it asks the
+/// other processes.
+pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_millis(700);
 const AGE_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a process is not queried again after it has failed to respond. A firewall between the
 /// sites must not delay every verdict, and rejected credentials must not flood the other site's
 /// log.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 
-/// When each process last failed to respond.
-pub(crate) type FailedQueries = Arc<Mutex<BTreeMap<Address, Instant>>>;
-
 impl View {
+    /// Asks another process for its report. That process does not forward the request again.
+    pub(crate) async fn ask(
+        &self,
+        address: &Address,
+        request: &DescribeReadinessRequest,
+    ) -> Option<Report> {
+        let request = DescribeReadinessRequest {
+            is_forwarded: true,
+            ..request.clone()
+        };
+        let limit = timeout_of(&request) + SHORT_TIMEOUT;
+
+        // The call gets a longer timeout, because a timeout would close the shared connection.
+        let call = self
+            .inspections
+            .call(address, &request, 3 * LONGEST_TIMEOUT);
+        let response = timeout(limit, call).await.ok()?.ok()?;
+        serde_json::from_slice(&response.report).ok()
+    }
+
     pub(crate) async fn add_commit_age(&self, verdict: &mut Verdict) {
         if !verdict.leads() || verdict.commit_age_seconds.is_some() {
             return;
@@ -70,6 +93,10 @@ impl View {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+pub(crate) fn timeout_of(request: &DescribeReadinessRequest) -> Duration {
+    Duration::from_millis(request.timeout_ms.unsigned_abs().into()).min(LONGEST_TIMEOUT)
 }
 
 /// Returns the address at which `process` receives requests. Returns `None` for a loopback address
