@@ -377,7 +377,10 @@ async fn processes_with_temporarily_different_configs_report_it_and_lose_no_reco
     }
     assert_eq!([forced(&one), forced(&other)], before);
     for daemon in [&mut one, &mut other] {
-        assert_eq!(daemon.warnings(), Vec::<String>::new());
+        // A periodic check that runs while the files differ rightly logs that.
+        let mut warnings = daemon.warnings();
+        warnings.retain(|line| !line.contains(r#"code="config-differs""#));
+        assert_eq!(warnings, Vec::<String>::new());
         end(daemon).await;
     }
 }
