@@ -237,19 +237,19 @@ impl Description<'_> {
             if let Some(fence) = &mirror.write_fence {
                 out.push_str(&format!("mirror {name}: {fence}\n"));
             }
-            if let Some(Verdict {
-                pair: Some(_),
-                source,
-                destination,
-                ..
-            }) = self.verdict(mirror)
-                && source.active_topics > 0
-                && destination.active_topics == 0
+            if let Some(own) = self
+                .verdict(mirror)
+                .filter(|one| one.is_local && one.pair.is_some())
             {
-                out.push_str(&format!(
-                    "The active cluster is {}, and {} is its standby.\n",
-                    source.name, destination.name
-                ));
+                let mut clusters = [&own.source, &own.destination];
+                clusters.sort_by_key(|cluster| cluster.active_topics);
+                let [standby, active] = clusters;
+                if standby.active_topics == 0 && active.active_topics > 0 {
+                    out.push_str(&format!(
+                        "The active cluster is {}, and {} is its standby.\n",
+                        active.name, standby.name
+                    ));
+                }
             }
             for job in &mirror.jobs {
                 if let Some(message) = &job.error_message {
