@@ -12,6 +12,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::source_watch::LateWrites;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_readiness::Verdict;
+use truemirror_readiness::overview::Roles;
 use truemirror_terminal::output::{counted, plain_table};
 use truemirror_wire::mirror_rpc::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
@@ -237,19 +238,19 @@ impl Description<'_> {
             if let Some(fence) = &mirror.write_fence {
                 out.push_str(&format!("mirror {name}: {fence}\n"));
             }
-            if let Some(own) = self
-                .verdict(mirror)
-                .filter(|one| one.is_local && one.pair.is_some())
+            if let Some(own) = self.verdict(mirror)
+                && own.is_local
+                && own.pair.is_some()
+                && let Roles::Active(side) = Roles::from(own)
             {
-                let mut clusters = [&own.source, &own.destination];
-                clusters.sort_by_key(|cluster| cluster.active_topics);
-                let [standby, active] = clusters;
-                if standby.active_topics == 0 && active.active_topics > 0 {
-                    out.push_str(&format!(
-                        "The active cluster is {}, and {} is its standby.\n",
-                        active.name, standby.name
-                    ));
-                }
+                let names = BySide {
+                    source: &own.source.name,
+                    destination: &own.destination.name,
+                };
+                let (active, standby) = (names[side], names[side.other()]);
+                out.push_str(&format!(
+                    "The active cluster is {active}, and {standby} is its standby.\n"
+                ));
             }
             for job in &mirror.jobs {
                 if let Some(message) = &job.error_message {
