@@ -461,10 +461,9 @@ impl<'w> Operator<'w> {
     /// topic was too new to be mirrored before an unplanned failover, and the applications then
     /// created it again. Neither cluster's stored state says which of the two is the original.
     async fn has_undecided_topic(&self, mirror: &Mirror) -> bool {
-        let outcome = self
-            .repeat_command(mirror, "describe", Outcome::is_done)
-            .await;
-        outcome
+        let running = mirror.borrow().command("status");
+        running
+            .await
             .output
             .contains("neither cluster has been made active")
     }
