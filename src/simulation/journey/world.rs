@@ -26,9 +26,10 @@ use crate::kafka::{Cleaner, Configs, Kafka, State};
 const BROKERS: [i32; 5] = [1, 1, 1, 2, 3];
 
 /// Phrases in the story that mark events which can make a command fail.
-const DISTURBANCES: [&str; 5] = [
+const DISTURBANCES: [&str; 6] = [
     "a process is killed",
     "goes down",
+    "a disk fails",
     "other brokers lead",
     "a path is cut",
     // A process notices a broken network path a few seconds later.
