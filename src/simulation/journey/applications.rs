@@ -6,6 +6,7 @@
 //! Kafka's default `auto.offset.reset=latest`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use tracing::{debug, info};
@@ -186,6 +187,15 @@ impl Applications {
 
     pub(super) fn is_expired(&self, record: u64) -> bool {
         self.expired.contains(&record)
+    }
+
+    /// The committed records at these offsets of the cluster that the applications use.
+    pub(super) fn records_at(&self, partition: &TopicPartition, offsets: Range<i64>) -> Numbers {
+        let mut state = self.cluster.state();
+        let stored = state.partition(&partition.topic, partition.partition);
+        let mut records = stored.map_or(Vec::new(), |stored| stored.log.committed());
+        records.retain(|record| offsets.contains(&record.offset));
+        records.iter().filter_map(number).collect()
     }
 
     pub(super) fn acknowledge(&mut self, records: impl IntoIterator<Item = u64>) {

@@ -428,11 +428,24 @@ impl World {
             None
         };
 
+        let start_of = || {
+            let mut state = cluster.state();
+            let stored = state.partition(&partition.topic, partition.partition);
+            stored.map_or(0, |stored| stored.log.start())
+        };
+        let start_before = start_of();
         let removed =
             cluster.change(|state| self.remove_from(state, &partition, read_end, &copies));
-        self.applications
-            .borrow_mut()
-            .expire(removed.into_iter().flatten());
+        let mut applications = self.applications.borrow_mut();
+        applications.expire(removed.into_iter().flatten());
+
+        // In a ring of three, a repair can replace the records that the next cluster has copied.
+        // Once that cluster has deleted them, nothing shows the difference, and its log takes no
+        // records below its start.
+        if self.clusters.len() > 2 {
+            let unreachable = applications.records_at(&partition, start_before..start_of());
+            applications.expire(unreachable);
+        }
     }
 
     /// Compacts one log, or deletes its first records, and returns the records that are gone. With

@@ -99,6 +99,33 @@ fn records_expired_only_on_the_standby_are_no_loss_after_a_lost_state_topic() {
 }
 
 #[test]
+fn an_old_cluster_that_has_expired_its_diverged_records_is_copied_again() {
+    play(async |stage| {
+        // The mirror accepts a later log start only from a former standby.
+        start_pair(stage).await;
+        stage.operate(WEST, "switch --to west --yes").await;
+        stage.operate(EAST, "switch --to east --yes").await;
+        stage.kill(WEST).await;
+        produce(&stage.east, "invoices", 10);
+        stage.east.kill().await;
+        stage.kill(EAST).await;
+        stage.start(WEST).await;
+        stage.operate(WEST, "failover --to west --yes").await;
+        produce(&stage.west, "invoices", 20);
+
+        // Nothing is left on east that shows the divergence at offset 40.
+        expire(&stage.east, "invoices", 50);
+        stage.east.start();
+        stage.start(EAST).await;
+        stage.settle().await;
+
+        let finding = "east deleted offsets 40 to 49 of invoices-0";
+        stage.expect(EAST, "status", 4, finding).await;
+        assert_eq!(log_of(&stage.east, "invoices").committed().len(), 60);
+    });
+}
+
+#[test]
 fn status_says_how_to_recopy_a_standby_missing_old_records_after_state_loss() {
     play(async |stage| {
         // Make east the standby once. A former standby may have expired records by its own
