@@ -1,5 +1,5 @@
-//! Helpers that read the start and end offsets of logs with ListOffsets, batching all partitions
-//! that one broker leads.
+//! Helpers that read the start and end offsets of logs, batching all partitions that one broker
+//! leads.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -60,14 +60,14 @@ pub(crate) async fn read_several<K, const N: usize>(
 /// The start and the end of a log.
 pub(crate) async fn read_log(
     cluster: &Cluster,
-    broker: BrokerId,
     partition: TopicPartition,
     timeout: Duration,
 ) -> Option<Range<i64>> {
     let kinds = [OffsetKind::LogStart, OffsetKind::LogEnd];
     let ends = LogEnds::new(cluster, Lane::Control, timeout.min(READ_TIMEOUT), kinds);
-    let response = ends.one_at(broker, (partition, LeaderEpoch::NONE)).await;
-    response.ok().map(|[start, end]| start..end)
+    let response = ends.of(&partition).await;
+    let [start, end] = response.inspect_err(|_| cluster.request_refresh()).ok()?;
+    Some(start..end)
 }
 
 /// The ends of the source logs that `broker` leads.

@@ -311,11 +311,11 @@ pub(crate) fn bounds_read(
     if !partition.logs.seems_deleted_by_others(start) {
         let source_start = partition.logs.source_start;
         compare_starts(partition, start, source_start, cx, effects);
-    } else if let Some(broker) = partition.source.broker() {
+    } else if partition.source.broker().is_some() {
         let TimedCluster { cluster, timeout } = cx.source();
         let (tag, name) = partition.target();
         effects.send_for(tag, async move {
-            let log = read_log(&cluster, broker, name, timeout).await;
+            let log = read_log(&cluster, name, timeout).await;
             PartitionResponse::Starts {
                 destination: start,
                 source: log.map(|log| log.start),

@@ -5,16 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use kafka_protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use tokio::time::timeout;
-use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
-use truemirror_wire::api::admin::text;
-use truemirror_wire::error_code::ErrorCode;
+use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 
-use crate::cluster::broker_proof::CONSUMER;
+use super::{epoch_request, epoch_results};
 use crate::cluster::{Cluster, Lane};
 
 /// The request for one partition.
@@ -43,52 +37,22 @@ pub async fn epoch_ends(
         by_leader.entry(query.leader).or_default().push(query);
     }
 
-    let mut calls = Vec::new();
-    for (leader, queries) in by_leader {
-        let response = ask_leader(cluster, leader, build_request(&queries), time_limit);
+    let calls = by_leader.into_iter().map(|(leader, queries)| {
+        let queries = queries.into_iter();
+        let request = epoch_request(
+            queries.map(|query| (&query.partition, query.current_leader_epoch, query.epoch)),
+        );
         // The outer limit also covers the time to connect.
-        calls.push(timeout(time_limit, response));
-    }
+        timeout(time_limit, async move {
+            let connection = cluster.broker(leader, Lane::Control).await.ok()?;
+            connection.call(&request, time_limit).await.ok()
+        })
+    });
 
     let outcomes = join_all(calls).await.into_iter();
     let responses = outcomes.filter_map(|outcome| outcome.ok().flatten());
-
-    let mut ends = BTreeMap::new();
-    for topic in responses.flat_map(|response| response.topics) {
-        for end in topic.partitions {
-            if ErrorCode(end.error_code).is_none() && end.end_offset >= 0 {
-                let partition = TopicPartition::new(&topic.topic, end.partition);
-                ends.insert(partition, (LeaderEpoch(end.leader_epoch), end.end_offset));
-            }
-        }
-    }
-    ends
-}
-
-fn build_request(queries: &[&EpochQuery]) -> OffsetForLeaderEpochRequest {
-    let partitions = queries.iter().map(|query| {
-        let partition = OffsetForLeaderPartition::default()
-            .with_partition(query.partition.partition)
-            .with_current_leader_epoch(query.current_leader_epoch.0)
-            .with_leader_epoch(query.epoch.0);
-        (&query.partition, partition)
-    });
-    let topics = by_topic(partitions, |topic, partitions| {
-        OffsetForLeaderTopic::default()
-            .with_topic(text(&topic))
-            .with_partitions(partitions)
-    });
-    OffsetForLeaderEpochRequest::default()
-        .with_replica_id(CONSUMER.into())
-        .with_topics(topics)
-}
-
-async fn ask_leader(
-    cluster: &Cluster,
-    leader: BrokerId,
-    request: OffsetForLeaderEpochRequest,
-    time_limit: Duration,
-) -> Option<OffsetForLeaderEpochResponse> {
-    let connection = cluster.broker(leader, Lane::Control).await.ok()?;
-    connection.call(&request, time_limit).await.ok()
+    let results = responses.flat_map(epoch_results);
+    results
+        .filter_map(|(partition, end)| Some((partition, end.ok()?)))
+        .collect()
 }

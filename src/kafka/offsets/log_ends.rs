@@ -1,5 +1,5 @@
 //! Reads offsets of many partitions, such as the log start offset or the high watermark, with one
-//! ListOffsets request for each leader and kind of offset. Retries are up to the caller.
+//! request for each leader and kind of offset. Retries are up to the caller.
 //!
 //! The caller lists the kinds, and the broker reads them in that order. Callers rely on this: the
 //! offset of a later kind is never older than that of an earlier kind.
@@ -14,7 +14,7 @@ use truemirror_domain::state_topic::group_records::OffsetsByPartition;
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 
-use super::{ListedOffset, OffsetKind, PartitionError, PerPartition, list_offsets};
+use super::{OffsetKind, PartitionError, PerPartition, list_offsets};
 use crate::cluster::{Cluster, Lane, Metadata};
 use crate::cluster::{ClusterError, Topics};
 use crate::network::errors::{ConnectError, RequestError};
@@ -44,7 +44,7 @@ pub enum EndsError {
 pub type EndsResult<const N: usize> = Result<[i64; N], EndsError>;
 
 /// A partition with the leader epoch that the caller knows, so that a former leader rejects the
-/// request. [`LeaderEpoch::NONE`] disables this check.
+/// request. [`LeaderEpoch::NONE`] disables this check, but does not work for the log end.
 pub type InEpoch = (TopicPartition, LeaderEpoch);
 
 /// The partitions of each leader. Leaves out partitions without a leader.
@@ -166,9 +166,7 @@ async fn rows_at(
     let row = |index: usize| {
         let of_kinds = responses.as_ref().map_err(Clone::clone)?.iter();
         let results = of_kinds.filter_map(|response| response.get(index));
-        results
-            .map(|(_, listed)| Ok(listed.clone()?.offset))
-            .collect()
+        results.map(|(_, listed)| Ok(listed.clone()?)).collect()
     };
     (0..partitions.len()).map(row).collect()
 }
@@ -179,7 +177,7 @@ async fn list_each_kind(
     broker: BrokerId,
     kinds: &[OffsetKind],
     partitions: &[InEpoch],
-) -> Result<Vec<PerPartition<ListedOffset>>, EndsError> {
+) -> Result<Vec<PerPartition<i64>>, EndsError> {
     let side = route.cluster.side();
     let connection = route.cluster.broker(broker, route.lane).await;
     let connection = connection.map_err(|source| EndsError::Connect {
@@ -213,8 +211,12 @@ pub async fn topic_ends(
     for (name, topic) in known_topics {
         for (index, partition) in &topic.partitions {
             if let Some(leader) = partition.leader {
+                let epoch = match kind {
+                    OffsetKind::LogEnd => partition.leader_epoch,
+                    _ => LeaderEpoch::NONE,
+                };
                 let led = leaders.entry(leader).or_default();
-                led.push((TopicPartition::of(name, *index), LeaderEpoch::NONE));
+                led.push((TopicPartition::of(name, *index), epoch));
             }
         }
     }

@@ -1,6 +1,6 @@
-//! The ListOffsets, DescribeProducers and DeleteRecords requests. The functions in this file take a
-//! connection, which must lead to the leader of the partitions. The submodules find the leaders
-//! themselves.
+//! The requests for the offsets and producers of a log, and DeleteRecords. The functions in this
+//! file take a connection, which must lead to the leader of the partitions. The submodules find the
+//! leaders themselves.
 
 pub mod epoch_ends;
 pub mod late_start;
@@ -12,13 +12,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka_protocol::messages::DeleteRecordsRequest;
-use kafka_protocol::messages::DescribeProducersRequest;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
+use kafka_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use kafka_protocol::messages::{
+    DeleteRecordsRequest, DescribeProducersRequest, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+};
 use truemirror_domain::gate::Clearance;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
@@ -27,6 +32,7 @@ use truemirror_wire::api::list_offsets::{
 };
 use truemirror_wire::error_code::ErrorCode;
 
+use crate::cluster::broker_proof::CONSUMER;
 use crate::network::connection::{Connection, RequestError};
 
 /// The offset of a log to request.
@@ -40,27 +46,6 @@ pub enum OffsetKind {
     LastStable,
     /// The next offset to be written. Only the leader knows it.
     LogEnd,
-}
-
-/// A replica ID that no broker has. For any ID other than -1 and -2, only the leader responds, with
-/// the log end offset (measured on Kafka 4.4.0). For -2, followers respond too, each with its own
-/// log end offset.
-const NO_REPLICA: BrokerId = BrokerId(-3);
-
-impl OffsetKind {
-    fn replica_id(self) -> BrokerId {
-        match self {
-            Self::LogEnd => NO_REPLICA,
-            Self::LogStart | Self::HighWatermark | Self::LastStable => BrokerId(-1),
-        }
-    }
-
-    fn timestamp(self) -> i64 {
-        match self {
-            Self::LogStart => EARLIEST,
-            Self::HighWatermark | Self::LastStable | Self::LogEnd => -1,
-        }
-    }
 }
 
 /// Why a response has no result for one partition.
@@ -77,19 +62,13 @@ pub enum PartitionError {
     /// The response does not contain the partition.
     #[error("the broker's response does not contain the partition")]
     LeftOut,
+    /// The broker has answered OffsetForLeaderEpoch without an offset.
+    #[error("its log has no leader epochs, as with a message format from before Kafka 0.11")]
+    NoEpochs,
 }
 
 /// A result for each partition, in the order of the request.
 pub type PerPartition<T> = Vec<(TopicPartition, Result<T, PartitionError>)>;
-
-/// One offset, with its leader epoch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ListedOffset {
-    /// The offset; see [`OffsetKind`].
-    pub offset: i64,
-    /// The leader epoch of the record at this offset, or of the leader; -1 if unknown.
-    pub leader_epoch: LeaderEpoch,
-}
 
 fn in_requested_order<'a, T>(
     requested: impl Iterator<Item = &'a TopicPartition>,
@@ -110,7 +89,8 @@ fn partition_result(code: ErrorCode, message: Option<Arc<str>>) -> Result<(), Pa
 }
 
 /// Requests one offset of each log. Each partition has the leader epoch that the caller knows, so
-/// that a former leader rejects the request. With [`LeaderEpoch::NONE`] the broker does not check.
+/// that a former leader rejects the request. With [`LeaderEpoch::NONE`] the broker does not check,
+/// and cannot tell the log end.
 ///
 /// # Errors
 /// If the request as a whole has no response.
@@ -120,17 +100,22 @@ pub async fn list_offsets(
     kind: OffsetKind,
     requested: &[(TopicPartition, LeaderEpoch)],
     timeout: Duration,
-) -> Result<PerPartition<ListedOffset>, RequestError> {
+) -> Result<PerPartition<i64>, RequestError> {
+    let timestamp = match kind {
+        OffsetKind::LogEnd => return list_log_ends(connection, requested, timeout).await,
+        OffsetKind::LogStart => EARLIEST,
+        OffsetKind::HighWatermark | OffsetKind::LastStable => -1,
+    };
     let partitions = requested.iter().map(|(name, epoch)| {
         let partition = ListOffsetsPartition {
             partition_index: name.partition,
             current_leader_epoch: *epoch,
-            timestamp: kind.timestamp(),
+            timestamp,
         };
         (name, partition)
     });
     let request = ListOffsetsRequest {
-        replica_id: kind.replica_id(),
+        replica_id: BrokerId(CONSUMER),
         isolation_level: i8::from(kind == OffsetKind::LastStable),
         topics: by_topic(partitions, |name, partitions| ListOffsetsTopic {
             name,
@@ -143,14 +128,8 @@ pub async fn list_offsets(
     for topic in response.topics {
         for partition in topic.partitions {
             let name = TopicPartition::of(&topic.name, partition.partition_index);
-            let offset = ListedOffset {
-                offset: partition.offset,
-                leader_epoch: partition.leader_epoch,
-            };
-            results.insert(
-                name,
-                partition_result(partition.error_code, None).map(|()| offset),
-            );
+            let result = partition_result(partition.error_code, None);
+            results.insert(name, result.map(|()| partition.offset));
         }
     }
 
@@ -158,6 +137,61 @@ pub async fn list_offsets(
         requested.iter().map(|(name, _)| name),
         results,
     ))
+}
+
+/// ListOffsets shows the log end only to a replica, which since Kafka 4.5 needs ClusterAction. But
+/// the leader's current epoch ends there too, and any client with Describe may ask for that.
+async fn list_log_ends(
+    connection: &Connection,
+    requested: &[(TopicPartition, LeaderEpoch)],
+    timeout: Duration,
+) -> Result<PerPartition<i64>, RequestError> {
+    let queries = requested.iter().map(|(name, epoch)| (name, *epoch, *epoch));
+    let response = connection.call(&epoch_request(queries), timeout).await?;
+
+    let ends = epoch_results(response).map(|(name, end)| (name, end.map(|(_, offset)| offset)));
+    Ok(in_requested_order(
+        requested.iter().map(|(name, _)| name),
+        ends.collect(),
+    ))
+}
+
+/// An OffsetForLeaderEpoch request. Each query has a partition, the epoch in which the broker must
+/// lead it, and the epoch whose end is wanted.
+fn epoch_request<'p>(
+    queries: impl Iterator<Item = (&'p TopicPartition, LeaderEpoch, LeaderEpoch)>,
+) -> OffsetForLeaderEpochRequest {
+    let partitions = queries.map(|(name, current, wanted)| {
+        let partition = OffsetForLeaderPartition::default()
+            .with_partition(name.partition)
+            .with_current_leader_epoch(current.0)
+            .with_leader_epoch(wanted.0);
+        (name, partition)
+    });
+    let topics = by_topic(partitions, |topic, partitions| {
+        OffsetForLeaderTopic::default()
+            .with_topic(text(&topic))
+            .with_partitions(partitions)
+    });
+    OffsetForLeaderEpochRequest::default()
+        .with_replica_id(CONSUMER.into())
+        .with_topics(topics)
+}
+
+/// For each partition, the last epoch up to the requested one, and the offset at which it ends.
+fn epoch_results(
+    response: OffsetForLeaderEpochResponse,
+) -> impl Iterator<Item = (TopicPartition, Result<(LeaderEpoch, i64), PartitionError>)> {
+    response.topics.into_iter().flat_map(|topic| {
+        let name = topic.topic.as_str().into();
+        topic.partitions.into_iter().map(move |end| {
+            let result = match partition_result(ErrorCode(end.error_code), None) {
+                Ok(()) if end.end_offset < 0 => Err(PartitionError::NoEpochs),
+                result => result.map(|()| (LeaderEpoch(end.leader_epoch), end.end_offset)),
+            };
+            (TopicPartition::of(&name, end.partition), result)
+        })
+    })
 }
 
 /// Describes the active producers of the partitions. Followers respond too, from their own logs, so

@@ -272,9 +272,7 @@ impl Connections {
             };
 
             for (hole, (_, end)) in holes.iter_mut().zip(ends) {
-                hole.outcome = end.map_or(OverlappedFill::Unknown, |end| {
-                    OverlappedFill::LogEndsAt(end.offset)
-                });
+                hole.outcome = end.map_or(OverlappedFill::Unknown, OverlappedFill::LogEndsAt);
             }
             if is_answered || !holes.iter().any(Hole::is_incomplete) {
                 return;

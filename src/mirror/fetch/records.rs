@@ -160,11 +160,11 @@ fn refused(
 
     match (code, partition.source.broker()) {
         (ErrorCode::OFFSET_OUT_OF_RANGE, None) => {}
-        (ErrorCode::OFFSET_OUT_OF_RANGE, Some(broker)) => {
+        (ErrorCode::OFFSET_OUT_OF_RANGE, Some(_)) => {
             delay(partition, effects);
             let TimedCluster { cluster, timeout } = cx.source();
             effects.send_for(tag, async move {
-                let log = read_log(&cluster, broker, name, timeout).await;
+                let log = read_log(&cluster, name, timeout).await;
                 PartitionResponse::SourceLog { offset, log }
             });
         }

@@ -462,7 +462,11 @@ impl State {
         broker: i32,
         request: ListOffsetsRequest,
     ) -> ListOffsetsResponse {
-        let is_stable = request.replica_id == BrokerId(-1) && request.isolation_level > 0;
+        let is_stable = request.isolation_level > 0;
+        assert!(
+            request.replica_id.0 >= -2,
+            "since Kafka 4.5, only a principal with ClusterAction may send a replica ID"
+        );
 
         let topics = request.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|requested| {

@@ -21,13 +21,14 @@ use super::table::{INTO_WEST, start_mirror};
 use crate::kafka::Kafka;
 
 /// The requests with which these commands inspect a cluster, with their API keys.
-const REQUESTS: [(&str, i16); 10] = [
+const REQUESTS: [(&str, i16); 11] = [
     ("Fetch", 1),
     ("ListOffsets", 2),
     ("Metadata", 3),
     ("OffsetFetch", 9),
     ("DescribeGroups", 15),
     ("ListGroups", 16),
+    ("OffsetForLeaderEpoch", 23),
     ("DescribeAcls", 29),
     ("DescribeConfigs", 32),
     ("DescribeCluster", 60),
@@ -257,22 +258,24 @@ const UNNEEDED: [(&str, BySide<&str>); 4] = [
     (
         "check",
         BySide {
-            source: "Fetch OffsetFetch DescribeGroups DescribeCluster DescribeTransactions",
-            destination: "OffsetFetch DescribeTransactions",
+            source: "Fetch OffsetForLeaderEpoch OffsetFetch DescribeGroups DescribeCluster \
+                     DescribeTransactions",
+            destination: "OffsetForLeaderEpoch OffsetFetch DescribeTransactions",
         },
     ),
     (
         "plan",
         BySide {
-            source: "Fetch ListOffsets DescribeGroups DescribeCluster DescribeTransactions",
-            destination: "DescribeGroups DescribeCluster DescribeTransactions",
+            source: "Fetch ListOffsets OffsetForLeaderEpoch DescribeGroups DescribeCluster \
+                     DescribeTransactions",
+            destination: "OffsetForLeaderEpoch DescribeGroups DescribeCluster DescribeTransactions",
         },
     ),
     (
         "switch --all --dry-run",
         BySide {
             source: "Fetch DescribeGroups DescribeCluster DescribeTransactions",
-            destination: "Fetch DescribeCluster DescribeTransactions",
+            destination: "Fetch OffsetForLeaderEpoch DescribeCluster DescribeTransactions",
         },
     ),
     // It takes the consumer offsets and the topic configs from the periodic comparison.
@@ -281,7 +284,8 @@ const UNNEEDED: [(&str, BySide<&str>); 4] = [
         BySide {
             source: "Fetch OffsetFetch DescribeGroups ListGroups DescribeCluster \
                      DescribeTransactions",
-            destination: "Fetch OffsetFetch DescribeConfigs DescribeCluster DescribeTransactions",
+            destination: "Fetch OffsetForLeaderEpoch OffsetFetch DescribeConfigs DescribeCluster \
+                          DescribeTransactions",
         },
     ),
 ];

@@ -222,7 +222,7 @@ async fn unknown_to_brokers(
         }
     }
 
-    let results = ask_brokers(cluster, by_broker, OffsetKind::LogEnd).await;
+    let results = ask_brokers(cluster, by_broker, OffsetKind::LogStart).await;
     let is_unknown = |result: &EndsResult<1>| {
         matches!(
             result,

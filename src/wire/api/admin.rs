@@ -112,7 +112,7 @@ calls! {
     AlterShareGroupOffsetsRequest => AlterShareGroupOffsetsResponse;
     "DeleteRecords" key 21, versions 2..=2, flexible from 2:
     DeleteRecordsRequest => DeleteRecordsResponse;
-    "OffsetForLeaderEpoch" key 23, versions 4..=4, flexible from 4:
+    "OffsetForLeaderEpoch" key 23, versions 3..=4, flexible from 4:
     OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse;
     "DescribeLogDirs" key 35, versions 2..=2, flexible from 2:
     DescribeLogDirsRequest => DescribeLogDirsResponse;

@@ -2,11 +2,11 @@
 //! real mirror keeps running. It must leave nothing behind, and must also clean up after an
 //! interrupted drill. The tests observe only the command and the clusters.
 
+use kafka_protocol::messages::OffsetForLeaderEpochRequest;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use serde_json::Value;
 use truemirror_wire::api::admin::text;
-use truemirror_wire::api::list_offsets::ListOffsetsRequest;
 
 use crate::security::acls::{all, guarded_pair};
 use crate::support::daemon::{Daemon, config};
@@ -125,7 +125,7 @@ async fn a_drill_waits_until_the_source_shows_the_new_topic() {
         if asked.is::<CreateTopicsRequest>() {
             return Some(create_at_leader(asked));
         }
-        if asked.is::<ListOffsetsRequest>() {
+        if asked.is::<OffsetForLeaderEpochRequest>() {
             tell.send_replace(());
         }
         answer_metadata(asked, &metadata("c", &[], "other", &[]))

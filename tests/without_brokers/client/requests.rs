@@ -14,10 +14,14 @@ use futures::future::BoxFuture;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::describe_producers_response::{PartitionResponse, TopicResponse};
+use kafka_protocol::messages::offset_for_leader_epoch_response::{
+    EpochEndOffset, OffsetForLeaderTopicResult,
+};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, MetadataResponse};
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse};
+use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 use tokio::io::{AsyncRead, DuplexStream, ReadBuf};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -940,6 +944,16 @@ fn refusing_once(asked: &Asked, refused: &mut bool) -> Option<Reply> {
             topics,
             ..Default::default()
         }));
+    }
+    if asked.is::<OffsetForLeaderEpochRequest>() {
+        let end = EpochEndOffset::default()
+            .with_leader_epoch(1)
+            .with_end_offset(0);
+        let topic = OffsetForLeaderTopicResult::default()
+            .with_topic(text("t"))
+            .with_partitions(vec![end]);
+        let response = OffsetForLeaderEpochResponse::default().with_topics(vec![topic]);
+        return Some(asked.answer::<OffsetForLeaderEpochRequest>(&response));
     }
     if asked.is::<DescribeProducersRequest>() {
         let topic = TopicResponse::default()

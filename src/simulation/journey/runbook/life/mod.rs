@@ -364,11 +364,10 @@ impl<'w> Life<'w> {
             if chance(25) {
                 info!(side, name, "the topic is old");
                 clusters[side].change(|state| {
-                    state
-                        .partition(name, 0)
-                        .unwrap()
-                        .log
-                        .truncate_fully_and_start_at(one_of(&[3, 700]))
+                    let stored = state.partition(name, 0).unwrap();
+                    stored.log.truncate_fully_and_start_at(one_of(&[3, 700]));
+                    // A leader keeps its current epoch, even if it deletes all records.
+                    stored.log.begin_epoch(stored.epoch);
                 });
             }
             self.write(name, side);
