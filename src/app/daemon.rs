@@ -77,8 +77,8 @@ impl Daemon {
         // destination are different clusters.
         let mut clusters_differ = Vec::new();
         clusters_differ.resize_with(config.mirrors.len(), CancellationToken::new);
-        let (states, cluster) =
-            startup.start_coordinators(&identity, &group, clusters_differ.clone())?;
+        let (coordinators, states, cluster) =
+            startup.coordinators(&identity, &group, clusters_differ.clone())?;
 
         let inspections = Arc::new(Peers::new(startup.to_peers.clone()));
         let process = ProcessParts {
@@ -91,6 +91,15 @@ impl Daemon {
             stop: startup.stop.clone(),
         };
         let mirrors = Mirrors::start(config.clone(), process, clusters_differ)?;
+
+        // Only now, because a move of the state topic must know the pairs of all mirrors.
+        let stop = startup.stop.clone();
+        let closed = cluster.clone();
+        startup.parts.spawn(async move {
+            coordinators.run(stop).await;
+            closed.close().await;
+            Ok(())
+        });
 
         let sharing = Sharing {
             mirrors: mirrors.work(),
@@ -145,6 +154,7 @@ struct Startup<'a> {
     /// counted across all connections.
     to_destination: Secured,
     to_peers: Secured,
+    name_in_group: StateTopicName,
     stop: CancellationToken,
     parts: JoinSet<Result<(), AppError>>,
 }
@@ -166,6 +176,7 @@ impl<'a> Startup<'a> {
                 &config.destination.security,
             ),
             to_peers: secured(&config.peers, "peers", connection, metrics),
+            name_in_group: StateTopicName::new(&config.state.topic),
             stop: CancellationToken::new(),
             parts: JoinSet::new(),
         }
@@ -193,7 +204,7 @@ impl<'a> Startup<'a> {
         let cluster = self.destination()?;
         let options = GroupOptions {
             session_timeout: config.group.session_timeout,
-            state_topic: StateTopicName(config.state.topic.as_str().into()),
+            state_topic: self.name_in_group.clone(),
             peers: self.to_peers.clone(),
             ..GroupOptions::new(&config.group.id, identity)
         };
@@ -214,20 +225,22 @@ impl<'a> Startup<'a> {
         Ok(group)
     }
 
-    /// Starts the tasks that write the partitions of the state topic that are assigned to this
-    /// process.
-    fn start_coordinators(
-        &mut self,
+    /// The writers of the partitions of the state topic that are assigned to this process.
+    fn coordinators(
+        &self,
         identity: &Identity,
         group: &GroupHandle,
         created_after: Vec<CancellationToken>,
-    ) -> Result<(Handle, Cluster), AppError> {
+    ) -> Result<(Coordinators, Handle, Cluster), AppError> {
         let config = self.config;
         let cluster = self.destination()?;
         let (coordinators, handle) = Coordinators::new(CoordinatorParts {
             cluster: cluster.clone(),
             topic: state_topic(config),
             group: group.clone(),
+            group_id: config.group.id.as_str().into(),
+            name_in_group: self.name_in_group.clone(),
+            mirrors: Vec::from_iter(config.mirrors.iter().map(|one| one.name.as_str().into())),
             created_after,
             sidecar: Arc::clone(&identity.sidecar_id),
             incarnation: format!("{:016x}", random::<u64>()).into(),
@@ -237,15 +250,7 @@ impl<'a> Startup<'a> {
             wall_clock_ms,
             metrics: self.metrics.clone(),
         });
-
-        let stop = self.stop.clone();
-        let closed = cluster.clone();
-        self.parts.spawn(async move {
-            coordinators.run(stop).await;
-            closed.close().await;
-            Ok(())
-        });
-        Ok((handle, cluster))
+        Ok((coordinators, handle, cluster))
     }
 
     /// Starts the state topic monitors, the connectivity probes, the periodic readiness checks and
@@ -257,11 +262,9 @@ impl<'a> Startup<'a> {
         shown: watch::Sender<Option<String>>,
     ) {
         let destination = &self.config.destination;
-        let topic: Arc<str> = self.config.state.topic.as_str().into();
-        let watermarks = watch_state_watermarks(view.clone(), cluster.clone(), Arc::clone(&topic));
+        let watermarks = watch_state_watermarks(view.clone(), cluster.clone());
         let state_watch = StateWatch {
             cluster,
-            topic,
             request_timeout: destination.connection.request_timeout,
             states: view.states.clone(),
             metrics: self.metrics.clone(),

@@ -2,7 +2,6 @@
 //! Problems are reported in the log, in a metric and in the verdict. The `coordinator` crate
 //! diagnoses the cause.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -24,7 +23,6 @@ const READY_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) struct StateWatch {
     pub(super) cluster: Cluster,
-    pub(super) topic: Arc<str>,
     pub(super) request_timeout: Duration,
     pub(super) states: Handle,
     pub(super) metrics: Metrics,
@@ -35,7 +33,6 @@ pub(super) struct StateWatch {
 impl StateWatch {
     /// Runs until it is dropped.
     pub(super) async fn run(self) {
-        let topic = &self.topic;
         let mut had_cause = false;
         let mut ready_at = Instant::now();
         let mut checked_at = Instant::now();
@@ -49,6 +46,7 @@ impl StateWatch {
                 }
             }
 
+            let topic = &self.states.model().topic_name();
             let checked = Unwritable::find(&self.cluster, topic, self.request_timeout).await;
             checked_at = Instant::now();
 
@@ -85,7 +83,9 @@ impl StateWatch {
         if self.shown.send_replace(error.clone()) != error {
             match error {
                 Some(error) => error!("{error}"),
-                None => info!(topic = %self.topic, "the state topic is writable again"),
+                None => {
+                    info!(topic = %self.states.model().topic_name(), "the state topic is writable again")
+                }
             }
         }
     }

@@ -11,7 +11,7 @@ use truemirror_takeover::stuck_watermarks::{CHECK_PAUSE, WatermarkWatch};
 use crate::view::View;
 
 /// Watches the state partitions that this process coordinates. Runs until it is dropped.
-pub(super) async fn watch_state_watermarks(view: View, cluster: Cluster, topic: Arc<str>) {
+pub(super) async fn watch_state_watermarks(view: View, cluster: Cluster) {
     let mut watch = WatermarkWatch::new(cluster.clone());
     loop {
         sleep(CHECK_PAUSE).await;
@@ -31,7 +31,7 @@ pub(super) async fn watch_state_watermarks(view: View, cluster: Cluster, topic: 
         let membership = Arc::clone(&view.group.membership().borrow());
         let coordinated = membership.state.iter();
         let partitions: Vec<_> = coordinated
-            .map(|index| TopicPartition::of(&topic, *index))
+            .map(|index| TopicPartition::of(&view.states.model().topic_name(), *index))
             .filter(may_be_stuck)
             .collect();
         watch.check(&partitions).await;

@@ -1,6 +1,5 @@
-//! `truemirror move-states`: copies the state topic to a topic with a new name. Operators need this
-//! if their brokers reserve the old name. Records are copied partition by partition without being
-//! decoded, and the old topic is left unchanged.
+//! `truemirror move-states`: copies the state topic to a topic with a new name. Records are copied
+//! partition by partition without being decoded, and the old topic is left unchanged.
 
 use std::error::Error;
 use std::ops::Range;
@@ -9,12 +8,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use truemirror_config::Config;
-use truemirror_domain::append::{AppendConfig, Comparison, producer_id};
+use truemirror_domain::append::{AppendConfig, Comparison, is_of_truemirror, producer_id};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::name::candidates;
 use truemirror_domain::types::TopicPartition;
 use truemirror_host::wall_clock_ms;
 use truemirror_kafka::admin::negotiation::WantedTopic;
+use truemirror_kafka::cluster::state_topic::listed_name;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Metadata, Topics};
 use truemirror_kafka::consumer_groups::offsets::list_groups;
 use truemirror_kafka::network::dial::Secured;
@@ -30,9 +31,12 @@ const POLL_PAUSE: Duration = Duration::from_millis(500);
 
 /// Copies the state topic to the topic `to`, and returns the text for the operator.
 pub(crate) async fn run(config: &Config, to: &str) -> Result<String> {
-    let from = config.state.topic.as_str();
     let request_timeout = config.destination.connection.request_timeout;
     let cluster = destination_cluster(config)?;
+
+    let known = candidates(&config.state.topic).into_iter().map(Arc::from);
+    let metadata = cluster.refresh(Topics::Named(known.collect())).await?;
+    let from = listed_name(&metadata.topics, &config.state.topic);
 
     let names: Vec<Arc<str>> = vec![from.into(), to.into()];
     cluster.set_topics(names.clone());
@@ -185,9 +189,15 @@ async fn copy_partition(
     );
     let mut reader = Log::new(cluster, &old, metadata.topic_id(&old.topic))
         .read(range, IsolationLevel::ReadCommitted);
+    let listed = metadata.topics.get(&old.topic);
+    let is_internal = listed.is_some_and(|topic| topic.is_internal);
     let mut copied = 0_i64;
 
     while let Some(mut batch) = reader.next().await? {
+        // In a reserved topic, Kafka's own mirroring may have written records too.
+        if is_internal && !is_of_truemirror(batch.producer_id) {
+            continue;
+        }
         // Brokers may reject old timestamps, but accept a record without one.
         for record in &mut batch.records {
             record.timestamp = -1;

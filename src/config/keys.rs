@@ -242,7 +242,7 @@ fn read_bind(
 }
 
 fn read_state(section: &Section<'_>) -> State {
-    let topic = section.text("topic", "__mirror_state");
+    let topic = section.text("topic", truemirror_domain::state_topic::name::DEFAULT);
     if !is_topic_name(&topic.text) {
         let message = format!(
             "found {:?}, allowed: a topic name, 1 to 249 of the characters a-z A-Z 0-9 . _ -",

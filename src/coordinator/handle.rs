@@ -87,7 +87,7 @@ pub struct Handle {
     pub(super) location: Option<Arc<StateTopicLocation>>,
 }
 
-/// The cluster and the name of the state topic.
+/// The cluster and the configured name of the state topic.
 pub(super) struct StateTopicLocation {
     pub(super) cluster: Cluster,
     pub(super) topic: Arc<str>,
@@ -109,16 +109,16 @@ impl Handle {
     /// that is not certain within `limit`.
     pub async fn read_to_end(&self, limit: Duration) -> bool {
         match &self.location {
-            Some(location) => {
-                read_to_end(&location.cluster, &location.topic, &self.model, limit).await
-            }
+            Some(location) => read_to_end(&location.cluster, &self.model, limit).await,
             None => false,
         }
     }
 
-    /// The name of the state topic.
-    pub fn topic_name(&self) -> Option<&Arc<str>> {
-        Some(&self.location.as_ref()?.topic)
+    /// `state.topic`. The ACLs on this name identify truemirror, even after a move.
+    pub fn configured_topic(&self) -> &str {
+        self.location
+            .as_ref()
+            .map_or("", |location| &location.topic)
     }
 
     /// State partitions of this process that are not loaded yet.

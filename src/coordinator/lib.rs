@@ -62,6 +62,7 @@ mod selector;
 mod sharing;
 mod shown;
 mod stops;
+mod succession;
 mod switches;
 mod tail;
 mod topic;
@@ -89,7 +90,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_host::random::random;
 use truemirror_kafka::cluster::Cluster;
-use truemirror_kafka::membership::{GroupHandle, Membership};
+use truemirror_kafka::membership::{GroupHandle, Membership, StateTopicName};
 use truemirror_kafka::network::backoff::Backoff;
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::peer::Peers;
@@ -150,10 +151,10 @@ pub fn read_elsewhere(
     stop: CancellationToken,
 ) -> (ReadModel, impl Future<Output = ()> + Send + 'static) {
     let model = ReadModel::with_prefix(cluster.view().prefix());
+    model.set_topic_name(&topic);
     model.begin(partitions);
     let tail = StateTopicReader {
         cluster,
-        topic,
         topic_id: None,
         request_timeout,
         model: model.clone(),
@@ -169,6 +170,11 @@ pub struct CoordinatorParts {
     pub topic: StateTopic,
     /// Assigns state partitions to this process.
     pub group: GroupHandle,
+    pub group_id: Arc<str>,
+    /// The name of the state topic in the messages of that group.
+    pub name_in_group: StateTopicName,
+    /// The mirrors that this process has at its start.
+    pub mirrors: Vec<Arc<str>>,
     /// One token per mirror, cancelled once its source is known to differ from the destination. The
     /// state topic is created only after that, because a mirror from a cluster to itself must not
     /// create it.
@@ -198,6 +204,8 @@ enum CoordinationEnd {
     /// A cluster upgrade has given the state topic its first topic ID. It is loaded again under
     /// that ID, so that a later deletion and recreation is noticed.
     TopicGotId,
+    /// The brokers have reserved the topic's name, and the states can move to its successor.
+    MoveIsDue,
 }
 
 /// The coordinators of this process, before their start.
@@ -206,6 +214,7 @@ pub struct Coordinators {
     shards: watch::Sender<Arc<BTreeMap<i32, ShardHandle>>>,
     loaded: watch::Sender<BTreeSet<i32>>,
     model: ReadModel,
+    pairings: Pairings,
 }
 
 impl Coordinators {
@@ -214,6 +223,7 @@ impl Coordinators {
         let shards = watch::Sender::new(Arc::default());
         let loaded = watch::Sender::new(BTreeSet::new());
         let model = ReadModel::default();
+        model.set_topic_name(&parts.topic.name);
         let handle = Handle {
             shards: shards.subscribe(),
             loaded: loaded.subscribe(),
@@ -234,6 +244,7 @@ impl Coordinators {
             shards,
             loaded,
             model,
+            pairings: handle.pairings.clone(),
         };
         (coordinators, handle)
     }
@@ -256,19 +267,19 @@ impl Coordinators {
             }
             if lost_id.is_some() {
                 info!(
-                    topic = %self.parts.topic.name, topic_id = %id,
+                    topic = %self.model.topic_name(), topic_id = %id,
                     "the state topic exists again"
                 );
             }
 
             match self.coordinate(id, &ids, &stop).await {
                 CoordinationEnd::Stopped => return,
-                CoordinationEnd::TopicGotId => continue,
+                CoordinationEnd::TopicGotId | CoordinationEnd::MoveIsDue => continue,
                 CoordinationEnd::TopicLost => {}
             }
             if lost_id.replace(id) != Some(id) {
                 error!(
-                    topic = %self.parts.topic.name, topic_id = %id,
+                    topic = %self.model.topic_name(), topic_id = %id,
                     "the state topic was deleted; truemirror is recreating it and restoring the \
                      states from memory. Do not restart truemirror processes now. Mirroring \
                      continues, but commands fail until the topic is restored"
@@ -287,7 +298,6 @@ impl Coordinators {
         let stop_tasks = stop.child_token();
         let tail = StateTopicReader {
             cluster: self.parts.cluster.clone(),
-            topic: Arc::clone(&self.parts.topic.name),
             topic_id: Some(id),
             request_timeout: self.parts.request_timeout,
             model: self.model.clone(),
@@ -295,10 +305,12 @@ impl Coordinators {
         let mut following = JoinSet::new();
         following.spawn(tail.run(stop_tasks.clone()));
 
-        let topic_lost = topic::until_lost(&self.parts.cluster, &self.parts.topic.name, ids);
+        let name = self.model.topic_name();
+        let topic_lost = topic::until_lost(&self.parts.cluster, &name, ids);
         tokio::pin!(topic_lost);
-        let topic_got_id = topic::until_first_id(&self.parts.cluster, &self.parts.topic.name, id);
+        let topic_got_id = topic::until_first_id(&self.parts.cluster, &name, id);
         tokio::pin!(topic_got_id);
+        let mut move_is_due = Box::pin(self.until_move_is_due());
         let logging = self.log_loaded();
         tokio::pin!(logging);
 
@@ -317,6 +329,7 @@ impl Coordinators {
                 () = stop.cancelled() => break CoordinationEnd::Stopped,
                 () = &mut topic_lost => break CoordinationEnd::TopicLost,
                 () = &mut topic_got_id => break CoordinationEnd::TopicGotId,
+                () = &mut move_is_due => break CoordinationEnd::MoveIsDue,
                 never = &mut logging => match never {},
                 Ok(()) = membership.changed() => {}
                 // If the state partition is still assigned to this process, the next iteration
@@ -340,7 +353,7 @@ impl Coordinators {
                 self.shards.send_replace(Arc::default());
             }
             // Keep the channels in `shards`, so that our state partitions count as loading.
-            CoordinationEnd::TopicLost | CoordinationEnd::TopicGotId => {
+            _ => {
                 self.loaded.send_replace(BTreeSet::new());
             }
         }
@@ -463,7 +476,7 @@ impl Coordinators {
         missed_generations: u64,
     ) -> Actor {
         let parts = &self.parts;
-        let partition = TopicPartition::of(&parts.topic.name, index);
+        let partition = TopicPartition::of(&self.model.topic_name(), index);
         let loaded = self.loaded.clone();
         let group = parts.group.clone();
 
@@ -505,22 +518,12 @@ impl Coordinators {
 
     /// Waits until the state topic exists with the right settings, and returns its id.
     async fn prepare(&self, ids: &TopicIds) -> TopicId {
-        let topic = &self.parts.topic;
         let mut failures = 0_u32;
         let mut polls = 0_u32;
         let mut logged: Option<String> = None;
 
         let id = loop {
-            let parts = &self.parts;
-            let prepared = topic::prepare(
-                &parts.cluster,
-                topic,
-                parts.request_timeout,
-                &parts.created_after,
-                ids,
-            );
-
-            match prepared.await {
+            match self.try_to_prepare(ids).await {
                 Ok(Some(id)) => break id,
                 Ok(None) => {
                     polls = polls.saturating_add(1);
@@ -531,7 +534,7 @@ impl Coordinators {
                     failures = failures.saturating_add(1);
                     let message = chain(&fault).to_string();
                     if logged.as_ref() != Some(&message) {
-                        log_unusable(&topic.name, &fault, &message);
+                        log_unusable(&self.model.topic_name(), &fault, &message);
                         logged = Some(message);
                     }
                     sleep(RETRIES.pause(failures, random())).await;
@@ -540,10 +543,28 @@ impl Coordinators {
         };
 
         if logged.is_some() {
-            info!(topic = %topic.name, "the state topic is ready");
+            info!(topic = %self.model.topic_name(), "the state topic is ready");
         }
-        self.parts.cluster.set_topics([Arc::clone(&topic.name)]);
+        self.parts.cluster.set_topics([self.model.topic_name()]);
         id
+    }
+
+    async fn try_to_prepare(&self, ids: &TopicIds) -> Result<Option<TopicId>, StateTopicError> {
+        self.choose_topic().await?;
+
+        let parts = &self.parts;
+        let topic = StateTopic {
+            name: self.model.topic_name(),
+            ..parts.topic.clone()
+        };
+        // Existing states prove that the clusters differ, and a failover must not wait for a source.
+        let is_new = self.model.mirrors().is_empty();
+        let awaited = if is_new {
+            &parts.created_after[..]
+        } else {
+            &[]
+        };
+        topic::prepare(&parts.cluster, &topic, parts.request_timeout, awaited, ids).await
     }
 }
 
@@ -620,6 +641,9 @@ mod tests {
                 replication_factor: 1,
             },
             group,
+            group_id: "g".into(),
+            name_in_group: StateTopicName::new("states"),
+            mirrors: Vec::new(),
             created_after: Vec::new(),
             sidecar: "s".into(),
             incarnation: "i".into(),

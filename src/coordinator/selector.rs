@@ -9,6 +9,7 @@ use std::sync::Arc;
 use truemirror_config::TopicFilter;
 use truemirror_domain::state_topic::unmirrored::UnmirroredCause;
 use truemirror_domain::topics::selection::{Candidate, TopicOrigin, TopicSelection, select};
+use truemirror_kafka::cluster::state_topic::listed_name;
 use truemirror_kafka::cluster::{Cluster, Metadata, TopicMetadata};
 
 use super::model::ReadModel;
@@ -140,7 +141,9 @@ impl TopicSelector {
         let Some(states) = origins.source_states.model() else {
             // The source's state topic has not been read. If the source has none, no mirror has
             // ever copied into that cluster, so the topic cannot be a copy.
-            let has_state_topic = source.topics.contains_key(prefix.state_topic());
+            let has_state_topic = source
+                .topics
+                .contains_key(listed_name(&source.topics, prefix.state_topic()));
             return if has_state_topic {
                 TopicOrigin::Unknown
             } else {

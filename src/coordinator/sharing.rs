@@ -198,7 +198,7 @@ impl Sharing {
         let mut work = Vec::new();
         let state_leaders = self.cluster.leaders();
         for partition in 0..count {
-            let name = TopicPartition::of(&self.topic.name, partition);
+            let name = TopicPartition::of(&self.model.topic_name(), partition);
             let leader = state_leaders.leader(&name).map(|(broker, _)| broker);
             work.push((TopicPartition::new(STATE_TOPIC, partition), leader));
         }

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -13,11 +12,14 @@ use futures::{FutureExt, StreamExt};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
+use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::aborted::Aborted;
-use truemirror_domain::state_topic::values::StateRecord;
+use truemirror_domain::state_topic::name::{DEFAULT, SUCCESSOR};
+use truemirror_domain::state_topic::values::{StateKey, StateRecord};
 use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::types::{BatchHeader, BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_kafka::cluster::state_topic::{exists, is_reserved, listed_name};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::backoff::Backoff;
 use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
@@ -68,9 +70,8 @@ struct Reader {
 
 pub(super) struct StateTopicReader {
     pub(super) cluster: Cluster,
-    pub(super) topic: Arc<str>,
-    /// The id of the topic. With `None` the reader follows the name, and starts again from an empty
-    /// model when another topic gets that name.
+    /// The id of the topic. With `None` the reader follows the model's name, and starts again from
+    /// an empty model when another topic gets that name, or when its successor appears.
     pub(super) topic_id: Option<TopicId>,
     pub(super) request_timeout: Duration,
     pub(super) model: ReadModel,
@@ -86,7 +87,7 @@ impl StateTopicReader {
             .is_err()
         {
             error!(
-                topic = %self.topic,
+                topic = %self.model.topic_name(),
                 "the reader of the state topic panicked; it restarts in {} s, and this process \
                  sees no state changes until then",
                 PANIC_PAUSE.as_secs()
@@ -99,6 +100,10 @@ impl StateTopicReader {
     }
 
     async fn follow(&self, stop: &CancellationToken) {
+        if stop.run_until_cancelled(self.find_topic()).await.is_none() {
+            return;
+        }
+
         let mut positions = self.positions();
         let mut followed_id = TopicId::default();
         let mut idle: BTreeMap<BrokerId, Reader> = BTreeMap::new();
@@ -109,7 +114,7 @@ impl StateTopicReader {
         loop {
             // If the state topic was recreated, start from scratch. The records of the deleted
             // topic no longer apply, and its offsets are not those of the new topic.
-            if let Some(partitions) = self.partitions_of_successor(&mut followed_id) {
+            if let Some(partitions) = self.partitions_of_new_topic(&mut followed_id) {
                 self.model.clear(partitions);
                 positions = self.positions();
                 idle.clear();
@@ -137,6 +142,16 @@ impl StateTopicReader {
         }
     }
 
+    /// Makes sure that a reserved topic is not read in place of a hidden successor.
+    async fn find_topic(&self) {
+        while self.topic_id.is_none() && is_reserved(&self.cluster.leaders().topics) {
+            match self.cluster.state_topic(&self.model.topic_name()).await {
+                Ok(names) => return self.model.set_topic_name(&names.to_read),
+                Err(_) => sleep(PAUSE).await,
+            }
+        }
+    }
+
     fn positions(&self) -> BTreeMap<i32, i64> {
         let partitions = 0..self.model.partitions();
         partitions
@@ -144,15 +159,18 @@ impl StateTopicReader {
             .collect()
     }
 
-    /// The partition count, if the topic has been recreated with an ID other than `followed_id`.
+    /// The partition count, if a topic with an ID other than `followed_id` has the states now.
     /// Also updates `followed_id` to the listed ID.
-    fn partitions_of_successor(&self, followed_id: &mut TopicId) -> Option<i32> {
+    fn partitions_of_new_topic(&self, followed_id: &mut TopicId) -> Option<i32> {
         let leaders = self.cluster.leaders();
-        let listed = leaders.topics.get(&self.topic)?;
+        let followed = self.model.topic_name();
+        let name = listed_name(&leaders.topics, &followed);
+        let listed = leaders.topics.get(name)?;
         if self.topic_id.is_some() || listed.partitions.is_empty() {
             return None;
         }
 
+        self.model.set_topic_name(name);
         let known = std::mem::replace(followed_id, listed.topic_id);
         let is_replaced = is_gone(known, Some(listed.topic_id));
         is_replaced.then(|| listed.partitions.len().try_into().unwrap_or(i32::MAX))
@@ -184,7 +202,8 @@ impl StateTopicReader {
         positions: &BTreeMap<i32, i64>,
     ) -> BTreeMap<BrokerId, Vec<Wanted>> {
         let leaders = self.cluster.leaders();
-        let topic_id = leaders.topic_id(&self.topic);
+        let topic = self.model.topic_name();
+        let topic_id = leaders.topic_id(&topic);
         let mut by_leader: BTreeMap<BrokerId, Vec<Wanted>> = BTreeMap::new();
         if self
             .topic_id
@@ -194,7 +213,7 @@ impl StateTopicReader {
         }
 
         for (partition, position) in positions {
-            let partition = TopicPartition::of(&self.topic, *partition);
+            let partition = TopicPartition::of(&topic, *partition);
             let Some((broker, current_leader_epoch)) = leaders.leader(&partition) else {
                 continue;
             };
@@ -302,6 +321,10 @@ impl StateTopicReader {
             }
         }
 
+        let leaders = self.cluster.leaders();
+        let topic = &*fetched.partition.topic;
+        let is_shared_with_kafka = topic == DEFAULT && is_reserved(&leaders.topics);
+
         let mut records = Vec::new();
         let mut aborted = Aborted::new(fetched.aborted);
         for batch in &fetched.batches {
@@ -315,8 +338,9 @@ impl StateTopicReader {
             }
 
             // truemirror writes no transactions, so markers and aborted records are not state
-            // records.
-            if !is_control && !is_aborted {
+            // records. Kafka's own mirroring uses the same record types with another meaning.
+            let is_of_kafka = is_shared_with_kafka && !is_of_truemirror(header.producer_id);
+            if !is_control && !is_aborted && !is_of_kafka {
                 match Records::new(batch, INFLATED_BYTES) {
                     Ok(content) => records.extend(state_records(content, &fetched.partition)),
                     // Skip the batch. Reading it again would fail too, and would block all later
@@ -336,7 +360,16 @@ impl StateTopicReader {
                 "damaged batch in the state topic"
             );
         }
-        let caught_up = *position >= fetched.high_watermark;
+
+        // A successor has all states only once a coordinator has taken it over.
+        let is_incomplete = self.topic_id.is_none()
+            && topic == SUCCESSOR
+            && exists(&leaders.topics, DEFAULT)
+            && self.model.coordinator(index).is_none()
+            && !records
+                .iter()
+                .any(|(_, one)| one.key == StateKey::Coordinator);
+        let caught_up = *position >= fetched.high_watermark && !is_incomplete;
         if !records.is_empty() || caught_up {
             self.model
                 .apply_records(index, records, *position, caught_up);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use truemirror_domain::state_topic::name::{DEFAULT, SUCCESSOR};
 use truemirror_domain::state_topic::values::unfit_configs;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::negotiation::WantedTopic;
@@ -151,12 +152,25 @@ pub enum StateTopicError {
         /// The required value.
         wanted: &'static str,
     },
+    #[error("the brokers reserve the name {DEFAULT}, but {SUCCESSOR} cannot be used yet: {0}")]
+    MoveBlocked(String),
+    #[error("{0} cannot be read")]
+    Unread(Arc<str>),
+    #[error(
+        "mirror {0} has states in {DEFAULT}, but none in {SUCCESSOR}, which takes precedence; if \
+         another deployment uses {SUCCESSOR}, give it another state.topic with truemirror \
+         move-states, and delete {SUCCESSOR}; otherwise delete the outdated {DEFAULT}"
+    )]
+    SuccessorOfOthers(Arc<str>),
 }
 
 impl StateTopicError {
     /// True if only an operator can remove the cause.
     pub(super) fn needs_operator(&self) -> bool {
-        matches!(self, Self::Partitions { .. } | Self::Config { .. })
+        matches!(
+            self,
+            Self::Partitions { .. } | Self::Config { .. } | Self::SuccessorOfOthers(_)
+        )
     }
 }
 

@@ -31,31 +31,23 @@ const READ_PAUSE: Duration = Duration::from_millis(10);
 
 /// The state topic of a mirror's source, once the source is known to have one. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Upstream(Arc<OnceLock<SourceStateTopic>>);
-
-#[derive(Debug)]
-struct SourceStateTopic {
-    name: Arc<str>,
-    model: ReadModel,
-}
+pub struct Upstream(Arc<OnceLock<ReadModel>>);
 
 impl Upstream {
     /// Makes the state topic of the source known. Later calls change nothing.
-    pub fn set(&self, name: &str, model: &ReadModel) {
-        let name = name.into();
-        let model = model.clone();
-        self.0.get_or_init(|| SourceStateTopic { name, model });
+    pub fn set(&self, model: &ReadModel) {
+        self.0.get_or_init(|| model.clone());
     }
 
     pub fn model(&self) -> Option<&ReadModel> {
-        self.0.get().map(|topic| &topic.model)
+        self.0.get()
     }
 
     /// See [`ReadModel::snapshot`].
     pub fn snapshot(&self) -> Self {
         let snapshot = Self::default();
-        if let Some(topic) = self.0.get() {
-            snapshot.set(&topic.name, &topic.model.snapshot());
+        if let Some(model) = self.model() {
+            snapshot.set(&model.snapshot());
         }
         snapshot
     }
@@ -73,10 +65,10 @@ impl Upstream {
     /// Waits until the in-memory copy has the records that the state topic has now. False if that
     /// is not certain within `limit`.
     pub async fn read_to_end(&self, source: &Cluster, limit: Duration) -> bool {
-        let Some(SourceStateTopic { name, model }) = self.0.get() else {
-            return false;
-        };
-        read_to_end(source, name, model, limit).await
+        match self.model() {
+            Some(model) => read_to_end(source, model, limit).await,
+            None => false,
+        }
     }
 
     /// For a topic that `mirror` no longer replicates after a switch or failover, returns for each
@@ -223,14 +215,21 @@ impl Upstream {
     }
 }
 
-/// Waits until `model` has the records that the state topic `name` of `cluster` has now. False if
-/// that is not certain within `limit`.
-pub(super) async fn read_to_end(
-    cluster: &Cluster,
-    name: &str,
-    model: &ReadModel,
-    limit: Duration,
-) -> bool {
+/// Waits until `model` has the records that the state topic of `cluster` has now. False if that is
+/// not certain within `limit`.
+pub(super) async fn read_to_end(cluster: &Cluster, model: &ReadModel, limit: Duration) -> bool {
+    // After a move, the old topic still responds, but has no news.
+    let name = model.topic_name();
+    let (is_read, names) = tokio::join!(
+        reach_end(cluster, model, limit),
+        timeout(limit, cluster.state_topic(&name))
+    );
+    is_read && matches!(names, Ok(Ok(names)) if names.to_read == name)
+}
+
+/// Like `read_to_end`, for the topic that `model` reads, even if the states have left it.
+pub(super) async fn reach_end(cluster: &Cluster, model: &ReadModel, limit: Duration) -> bool {
+    let name = &model.topic_name();
     let reading = async {
         let partitions: Vec<_> = (0..model.partitions())
             .map(|index| TopicPartition::new(name, index))

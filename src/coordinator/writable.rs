@@ -7,8 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::error_chain::chain;
+use truemirror_domain::state_topic::name::{DEFAULT, SUCCESSOR};
 use truemirror_domain::topics::desired::Values;
-use truemirror_kafka::admin::permissions::{WRITE, allowed, lacks};
+use truemirror_kafka::admin::permissions::{
+    OWN_STATE_TOPIC, WRITE, allowed, lacks, operation_names,
+};
 use truemirror_kafka::admin::{describe_configs, effective};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, TopicMetadata, Topics};
 use truemirror_kafka::network::connect::ConnectError;
@@ -129,6 +132,12 @@ impl Unwritable {
     pub fn remedy(&self, cluster: &Cluster, name: &str) -> String {
         let tools = cluster.tools();
         match self {
+            Self::Internal if name == DEFAULT => format!(
+                "truemirror moves its states to {SUCCESSOR} once all brokers are upgraded, and \
+                 all its processes, at both sites of a pair, run 0.8.0 or later. Its log says \
+                 what it waits for. With ACLs, run: {}",
+                tools.grant(&operation_names(OWN_STATE_TOPIC), &["--topic", SUCCESSOR])
+            ),
             Self::Internal => {
                 "choose a different state.topic, and migrate the states with truemirror \
                  move-states: docs/runbook/state-topic.md#move-the-state-to-another-topic"

@@ -37,6 +37,11 @@ pub fn check_version(process: impl Display, version: &str) -> Result<(), OlderVe
     Err(OlderVersion { fact })
 }
 
+/// True if a process of this version finds a state topic that has moved to its successor.
+pub fn reads_successor(version: &str) -> bool {
+    major_and_minor(version).is_none_or(|release| release >= (0, 8))
+}
+
 fn major_and_minor(version: &str) -> Option<(u32, u32)> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());
     Some((numbers.next()??, numbers.next()??))

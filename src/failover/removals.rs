@@ -208,7 +208,9 @@ impl Previews {
 
     async fn connect(&self, names: &[Arc<str>]) -> Result<Clusters, Unknown> {
         let mut names = names.to_vec();
+        let source_states = self.context.upstream.model();
         names.push(Arc::clone(&self.state_topic));
+        names.extend(source_states.map(|states| states.topic_name()));
 
         let connect = async |of_mirror: &Cluster| {
             let cluster = of_mirror.anew().map_err(Unknown::of)?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use truemirror_domain::seen::Seen;
 use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_kafka::cluster::state_topic::listed_name;
 use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::cluster::{Leaders, Metadata, TopicMetadata};
 use truemirror_kafka::membership::described::DescribedMember;
@@ -53,6 +54,12 @@ impl ClusterFacts {
     /// True if the cluster has listed its topics, and this one is not among them.
     pub fn lacks_topic(&self, topic: &str) -> bool {
         self.listing.is_known() && self.topic_id(topic).is_none()
+    }
+
+    /// The name under which the cluster lists the state topic, if it lists one.
+    pub fn state_topic<'n>(&self, configured: &'n str) -> &'n str {
+        self.metadata()
+            .map_or(configured, |all| listed_name(&all.topics, configured))
     }
 
     pub fn listed_topic(&self, topic: &str) -> Option<&TopicMetadata> {

@@ -7,6 +7,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use truemirror_coordinator::{ReadModel, read_elsewhere};
 use truemirror_domain::seen::{Seen, Unread};
+use truemirror_kafka::cluster::state_topic::listed_name;
 use truemirror_kafka::cluster::{Cluster, Metadata};
 
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -15,9 +16,10 @@ const LONGEST_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) async fn read_states(
     cluster: &Cluster,
     listing: &Metadata,
-    name: &str,
+    configured: &str,
     time_limit: Duration,
 ) -> Seen<ReadModel> {
+    let name = listed_name(&listing.topics, configured);
     let Some(topic) = listing.id_of(name).and_then(|_| listing.topics.get(name)) else {
         return Seen::Absent;
     };
@@ -42,7 +44,8 @@ pub(crate) async fn read_states(
         Seen::Is(model)
     } else {
         Seen::Unknown(Unread::Incomplete(format!(
-            "{name} was not read completely"
+            "{} was not read completely",
+            model.topic_name()
         )))
     }
 }

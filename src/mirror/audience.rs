@@ -153,7 +153,7 @@ impl Audiences {
         let other_principal = cx.parts.source.tools().own_principal();
         let exemptions = Exemptions {
             identity: Identity {
-                state_topic: cx.parts.states.topic_name().map_or("", |name| name),
+                state_topic: cx.parts.states.configured_topic(),
                 principal: own_principal.as_deref(),
                 is_superuser: false,
             },

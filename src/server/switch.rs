@@ -209,8 +209,10 @@ async fn read_pair(pairing: &Pairing) -> Result<(), CallError> {
         return Ok(());
     }
 
-    let state_topic = vec![Arc::clone(&pairing.names.state_topic)];
-    match pairing.existing_at_source(state_topic).await {
+    let Some(state_topic) = pairing.source_state_topic_name().await else {
+        return Ok(());
+    };
+    match pairing.existing_at_source(vec![state_topic]).await {
         Some(listed) if !listed.is_empty() => Err(CallError::new(
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             TurnError::Unread,

@@ -6,13 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::api_versions_response::SupportedFeatureKey;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use truemirror_domain::takeover::{largest_rack, obeys_cordon};
 use truemirror_kafka::admin::{describe_broker_configs, effective};
-use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
-use truemirror_wire::api::admin::text;
+use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics, metadata_request};
 use truemirror_wire::api::api_versions::versions_request;
 use truemirror_wire::error_code::ErrorCode;
 
@@ -141,10 +138,7 @@ impl BrokerListener {
 /// permissions. It is sent directly, because that name must not get into the cached topics of
 /// `cluster`.
 async fn list_brokers(cluster: &Cluster, timeout: Duration) -> Result<Metadata, TakeoverError> {
-    let topic = MetadataRequestTopic::default().with_name(Some(text(ALL_TOPICS)));
-    let request = MetadataRequest::default()
-        .with_topics(Some(vec![topic]))
-        .with_allow_auto_topic_creation(false);
+    let request = metadata_request(Topics::Named(vec![ALL_TOPICS.into()]));
 
     let connection = cluster.any(Lane::Control).await;
     let connection = connection.map_err(|error| TakeoverError::retriable(CONTEXT, &error))?;

@@ -18,6 +18,8 @@ spec:
         operations: [AlterConfigs, Delete, DescribeConfigs, Read]
       - resource: {type: topic, name: "__mirror_state"}
         operations: [Create, Describe, DescribeConfigs, Read, Write]
+      - resource: {type: topic, name: "__truemirror_state"}
+        operations: [Create, Describe, DescribeConfigs, Read, Write]
       - resource: {type: topic, name: "orders"}
         operations: [Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write]
       - resource: {type: topic, name: "payments-", patternType: prefix}

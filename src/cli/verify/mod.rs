@@ -151,7 +151,7 @@ async fn verify_mirror<'m>(
 
     let upstream = Upstream::default();
     if let Some(there) = &there {
-        upstream.set(&config.state.topic, there);
+        upstream.set(there);
     }
     let selector = TopicSelector::new(&mirror.name, &mirror.topics.filter)
         .with_states(&here)

@@ -89,6 +89,7 @@ fn shard_at(shards: &[FollowedShard], index: i32) -> Option<&FollowedShard> {
 
 #[derive(Debug, Default)]
 struct Inner {
+    topic: watch::Sender<Arc<str>>,
     shards: RwLock<Vec<FollowedShard>>,
     version: watch::Sender<u64>,
 }
@@ -122,8 +123,28 @@ impl ReadModel {
     /// A snapshot of the current content, which later records do not change.
     pub fn snapshot(&self) -> Self {
         let snapshot = Self::with_prefix(&self.prefix);
+        snapshot.set_topic_name(&self.topic_name());
         snapshot.write().clone_from(&self.read());
         snapshot
+    }
+
+    pub(super) fn copy_from(&self, other: &Self) {
+        self.write().clone_from(&other.read());
+        self.notify();
+    }
+
+    fn notify(&self) {
+        let version = &self.inner.version;
+        version.send_modify(|version| *version = version.wrapping_add(1));
+    }
+
+    /// The name of the topic that is read. It changes if the states move to the successor.
+    pub fn topic_name(&self) -> Arc<str> {
+        Arc::clone(&self.inner.topic.borrow())
+    }
+
+    pub(super) fn set_topic_name(&self, name: &str) {
+        self.inner.topic.send_replace(name.into());
     }
 
     /// A state topic with one partition that has these records.
@@ -196,9 +217,7 @@ impl ReadModel {
     pub(super) fn clear(&self, partitions: i32) {
         self.write().clear();
         self.begin(partitions);
-        self.inner
-            .version
-            .send_modify(|version| *version = version.wrapping_add(1));
+        self.notify();
     }
 
     /// The states from a deleted state topic that are missing in `log`, the same partition of the
@@ -320,9 +339,7 @@ impl ReadModel {
             }
         }
 
-        self.inner
-            .version
-            .send_modify(|version| *version = version.wrapping_add(1));
+        self.notify();
     }
 
     /// Wakes after each change.

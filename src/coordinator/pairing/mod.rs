@@ -17,7 +17,7 @@ use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::paired_acls::PairedAcls;
 use truemirror_domain::failback::planner::{Plan, WaitCause, plan};
 use truemirror_domain::failback::snapshot::{
-    Direction, HeldConfigs, Link, Log, Snapshot, StateTopic, TopicFacts,
+    Direction, HeldConfigs, Link, Snapshot, StateTopic, TopicFacts,
 };
 use truemirror_domain::shard::Command;
 use truemirror_domain::side::BySide;
@@ -25,6 +25,7 @@ use truemirror_domain::state_topic::commands::{PromotionCause, Scope};
 use truemirror_domain::state_topic::failover::FailoverNote;
 use truemirror_domain::state_topic::failover_point::{FailoverPoint, OldCluster};
 use truemirror_domain::state_topic::log_offsets::LogOffsets;
+use truemirror_domain::state_topic::name::candidates;
 use truemirror_domain::state_topic::notes::{NoteKind, kinds};
 use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::state::PartitionState;
@@ -32,9 +33,10 @@ use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::status::PairStatus;
 use truemirror_domain::topics::read_only::is_probe;
+use truemirror_domain::types::TopicId;
+use truemirror_kafka::cluster::state_topic::listed_name;
 use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
-use truemirror_kafka::membership::described::describe_members;
-use truemirror_wire::error_code::ErrorCode;
+use truemirror_kafka::membership::described::{DescribedMember, describe_members};
 use truemirror_wire::mirror_rpc::is_for_all;
 
 use self::site_records::SiteRecords;
@@ -128,7 +130,7 @@ impl Pairing {
     /// The same pair as the opposite mirror sees it.
     pub fn reversed(&self) -> Self {
         let upstream = Upstream::default();
-        upstream.set(&self.names.state_topic, &self.here);
+        upstream.set(&self.here);
 
         Self {
             names: self.names.reversed(),
@@ -375,22 +377,28 @@ impl Pairing {
         let Some((noted, listing)) = noted.zip(listing) else {
             return StateTopic::Unknown;
         };
-        match listing.log(&self.names.state_topic) {
-            Log::Unknown => StateTopic::Unknown,
-            Log::Listed { id, .. } if id.is_zero() => StateTopic::Unknown,
-            Log::Listed { id, .. } if ShortId::from(id) == noted => StateTopic::Same,
-            Log::Listed { .. } | Log::Absent => StateTopic::Replaced,
+
+        // The states of a topic that still exists have moved to its successor, and are not lost.
+        let ids = self.state_topic_ids(listing);
+        if ids.iter().any(|id| id.is_zero()) {
+            StateTopic::Unknown
+        } else if ids.into_iter().any(|id| ShortId::from(id) == noted) {
+            StateTopic::Same
+        } else {
+            StateTopic::Replaced
         }
+    }
+
+    /// The IDs of a cluster's state topics. That of the successor comes last.
+    fn state_topic_ids(&self, listing: &Listing) -> Vec<TopicId> {
+        let names = candidates(&self.names.state_topic).into_iter();
+        names.filter_map(|name| listing.log(name).id()).collect()
     }
 
     /// The id of the source's state topic in the last listing, if the source has topic ids.
     pub fn source_state_topic(&self) -> Option<ShortId> {
         let listings = self.last_listings();
-        let id = listings
-            .source
-            .as_ref()?
-            .log(&self.names.state_topic)
-            .id()?;
+        let id = self.state_topic_ids(listings.source.as_ref()?).pop()?;
         (!id.is_zero()).then(|| id.into())
     }
 
@@ -545,8 +553,13 @@ impl Pairing {
 
     /// True if the source confirms that the `group` of truemirror's processes has no member there.
     pub async fn has_no_process_there(&self, group: &Arc<str>) -> bool {
+        let members = self.processes_there(group).await;
+        members.is_some_and(|members| members.is_empty())
+    }
+
+    pub(super) async fn processes_there(&self, group: &Arc<str>) -> Option<Vec<DescribedMember>> {
         let members = timeout(TIMEOUT, describe_members(&self.source, group)).await;
-        members.is_ok_and(|members| members.is_some_and(|members| members.is_empty()))
+        members.ok().flatten()
     }
 
     /// Those of `topics` that exist on the source now; `None` if the request fails or times out.
@@ -579,7 +592,8 @@ impl Pairing {
     /// Finds out whether the source has a state topic. A `listing` of all topics omits those that
     /// truemirror may not describe, so only a request by name proves that it is absent.
     pub async fn look_for_state_topic(&self, listing: &Metadata) {
-        let is_absent = if listing.topics.contains_key(&self.names.state_topic) {
+        let name = listed_name(&listing.topics, &self.names.state_topic);
+        let is_absent = if listing.topics.contains_key(name) {
             Some(false)
         } else {
             self.ask_if_state_topic_is_absent().await
@@ -591,11 +605,16 @@ impl Pairing {
 
     /// Asks the source by topic name whether it lacks a state topic; `None` if the request fails.
     async fn ask_if_state_topic_is_absent(&self) -> Option<bool> {
-        let name = &self.names.state_topic;
-        let request = self.source.refresh(Topics::Named(vec![Arc::clone(name)]));
+        let name = self.source_state_topic_name().await?;
+        let request = self.source.refresh(Topics::Named(vec![Arc::clone(&name)]));
         let metadata = timeout(TIMEOUT, request).await.ok()?.ok()?;
-        let topic = metadata.topics.get(name);
-        Some(topic.is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
+        Some(metadata.id_of(&name).is_none())
+    }
+
+    /// The topic that has the source's states, if it has any; `None` if the request fails.
+    pub async fn source_state_topic_name(&self) -> Option<Arc<str>> {
+        let names = self.source.state_topic(&self.names.state_topic);
+        Some(timeout(TIMEOUT, names).await.ok()?.ok()?.to_read)
     }
 
     /// Waits until [`Self::plan`] reflects everything that is in the source's state topic now.

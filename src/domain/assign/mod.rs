@@ -24,7 +24,7 @@ use std::sync::Arc;
 use crate::types::{BrokerId, TopicPartition};
 
 /// Stands for the state topic in [`Work`], whatever its configured name.
-pub const STATE_TOPIC: &str = "__mirror_state";
+pub const STATE_TOPIC: &str = crate::state_topic::name::DEFAULT;
 
 /// One partition to assign.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

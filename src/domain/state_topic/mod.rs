@@ -14,6 +14,7 @@ pub mod group_records;
 pub mod late_start;
 pub mod leader_epochs;
 pub mod log_offsets;
+pub mod name;
 pub mod note_lifetime;
 pub mod note_table;
 pub mod notes;

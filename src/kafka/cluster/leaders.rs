@@ -155,7 +155,7 @@ impl TopicMetadata {
         // The known leaders are kept too, unless the topic is gone.
         if self.has_only_error() {
             self.topic_id = known.topic_id;
-            self.is_internal = known.is_internal;
+            self.is_internal |= known.is_internal;
             if self.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
                 self.partitions = known.partitions.clone();
             }

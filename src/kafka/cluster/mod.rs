@@ -17,6 +17,7 @@ mod finished_ranges;
 pub mod grants;
 pub mod leaders;
 mod options;
+pub mod state_topic;
 pub mod tools;
 mod unresponsive_brokers;
 
@@ -403,6 +404,18 @@ impl Cluster {
     }
 }
 
+/// A Metadata request that creates no topic.
+pub fn metadata_request(topics: Topics) -> MetadataRequest {
+    let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
+    let named_topics = match topics {
+        Topics::All => None,
+        Topics::Named(names) => Some(names.iter().map(named).collect()),
+    };
+    MetadataRequest::default()
+        .with_topics(named_topics)
+        .with_allow_auto_topic_creation(false)
+}
+
 impl ClusterState {
     fn interest(&self) -> MutexGuard<'_, Vec<Arc<str>>> {
         self.interest.lock().unwrap_or_else(PoisonError::into_inner)
@@ -479,14 +492,7 @@ impl ClusterState {
     async fn refresh(&self, topics: Topics) -> Result<Arc<Metadata>, ClusterError> {
         let side = self.options.side;
         let is_for_all_topics = topics == Topics::All;
-        let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
-        let named_topics = match topics {
-            Topics::All => None,
-            Topics::Named(names) => Some(names.iter().map(named).collect()),
-        };
-        let request = MetadataRequest::default()
-            .with_topics(named_topics)
-            .with_allow_auto_topic_creation(false);
+        let request = metadata_request(topics);
 
         let mut tries = 0;
         loop {
@@ -549,9 +555,7 @@ impl ClusterState {
             return true;
         }
 
-        let all_topics = MetadataRequest::default()
-            .with_topics(None)
-            .with_allow_auto_topic_creation(false);
+        let all_topics = metadata_request(Topics::All);
         let Ok(listing) = connection
             .call(&all_topics, self.options.request_timeout)
             .await

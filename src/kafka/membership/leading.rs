@@ -422,7 +422,7 @@ mod tests {
     }
 
     fn named() -> StateTopicName {
-        StateTopicName("states".into())
+        StateTopicName::new("states")
     }
 
     fn read(assignment: bytes::Bytes) -> Result<MemberAssignment, DecodeError> {

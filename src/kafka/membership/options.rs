@@ -3,9 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use truemirror_domain::assign::{STATE_TOPIC, Work};
+use truemirror_domain::state_topic::name::SUCCESSOR;
 use truemirror_domain::types::TopicPartition;
 use truemirror_wire::consumer_protocol::{TopicPartitions, by_topic, one_by_one};
 use truemirror_wire::error_code::ErrorCode;
@@ -47,7 +49,7 @@ impl GroupOptions {
         Self {
             group_id: group_id.into(),
             identity,
-            state_topic: StateTopicName(STATE_TOPIC.into()),
+            state_topic: StateTopicName::new(STATE_TOPIC),
             session_timeout: Duration::from_secs(10),
             give_up_timeout: Duration::from_secs(5),
             backoff: Backoff::default(),
@@ -60,16 +62,31 @@ impl GroupOptions {
 /// too. Messages to the group use the real name, because Kafka's tools query the brokers about
 /// every topic that a group has. Inside a process, the topic is always called [`STATE_TOPIC`].
 #[derive(Clone, Debug)]
-pub struct StateTopicName(pub Arc<str>);
+pub struct StateTopicName {
+    configured: Arc<str>,
+    /// Set once the successor has replaced the default name. Clones share it.
+    has_moved: Arc<AtomicBool>,
+}
 
 impl StateTopicName {
+    pub fn new(configured: &str) -> Self {
+        Self {
+            configured: configured.into(),
+            has_moved: Arc::default(),
+        }
+    }
+
+    pub fn set_moved(&self) {
+        self.has_moved.store(true, Ordering::Relaxed);
+    }
+
     /// Converts a name in either direction, by exchanging the configured name and the default name.
     /// A one-way replacement would not do: another member's state topic may really have the default
     /// name, and must not be confused with ours.
     pub(super) fn swapped(&self, topic: &Arc<str>) -> Arc<str> {
         match &**topic {
-            STATE_TOPIC => Arc::clone(&self.0),
-            _ if *topic == self.0 => STATE_TOPIC.into(),
+            STATE_TOPIC => Arc::clone(&self.configured),
+            _ if *topic == self.configured => STATE_TOPIC.into(),
             _ => Arc::clone(topic),
         }
     }
@@ -81,7 +98,10 @@ impl StateTopicName {
     ) -> Vec<TopicPartitions> {
         let mut topics = by_topic(partitions);
         for entry in &mut topics {
-            entry.topic = self.swapped(&entry.topic);
+            entry.topic = match &*entry.topic {
+                STATE_TOPIC if self.has_moved.load(Ordering::Relaxed) => SUCCESSOR.into(),
+                _ => self.swapped(&entry.topic),
+            };
         }
         topics
     }
@@ -89,7 +109,11 @@ impl StateTopicName {
     /// Converts partitions of the group to the names that this process uses.
     pub(super) fn to_process_names(&self, topics: &[TopicPartitions]) -> BTreeSet<TopicPartition> {
         let with_inner_name = |tp: TopicPartition| TopicPartition {
-            topic: self.swapped(&tp.topic),
+            // Members notice the move at different times, so both names mean the same topic.
+            topic: match (&*self.configured, &*tp.topic) {
+                (STATE_TOPIC, SUCCESSOR) => STATE_TOPIC.into(),
+                _ => self.swapped(&tp.topic),
+            },
             partition: tp.partition,
         };
         one_by_one(topics).map(with_inner_name).collect()

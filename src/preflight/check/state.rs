@@ -11,7 +11,7 @@ use super::missing_permissions;
 use super::report::CheckReport;
 use super::report::CheckResult::Fail;
 use crate::survey::Connected;
-use crate::survey::state::{creation, errors};
+use crate::survey::state::{creation, errors, in_force};
 
 const TOPIC: &str = "state topic";
 
@@ -21,6 +21,7 @@ pub(super) async fn topic(
     destination: &Connected,
     report: &mut CheckReport,
 ) {
+    let state = &in_force(state, destination).await;
     let name: Arc<str> = state.topic.as_str().into();
     match Unwritable::find(&destination.cluster, &name, destination.time_limit).await {
         // The rows below name all missing permissions.

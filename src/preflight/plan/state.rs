@@ -7,7 +7,7 @@ use truemirror_readiness::Finding;
 use super::rows::{ALL, Action, Row};
 use super::topics::created;
 use crate::survey::Connected;
-use crate::survey::state::{creation, errors};
+use crate::survey::state::{creation, errors, in_force};
 
 const WHAT: &str = "state topic";
 
@@ -18,6 +18,7 @@ pub(super) fn row(state: &config::State, action: Action, error: &Finding) -> Row
 /// Returns the rows for creating the state topic. If it exists already, returns one row for each
 /// problem with it.
 pub(super) async fn rows(state: &config::State, destination: &Connected) -> Vec<Row> {
+    let state = &in_force(state, destination).await;
     let refused = |error| row(state, Action::Refused, &error);
     if let Some(topic) = destination.listing.topics.get(&*state.topic) {
         let (errors, _) = errors(state, topic.partitions.len(), destination).await;

@@ -7,12 +7,16 @@ use std::sync::Arc;
 use truemirror_kafka::admin::{ConfigEntry, Configs, NewTopic, creatable_topic, describe_configs};
 
 use super::MirrorClusters;
+use super::state::in_force;
 
 /// Returns the defaults, or `None` if they cannot be read. `run` derives them from the configs of
 /// the state topic. If that topic does not exist yet, a validate-only creation reveals them.
 pub(super) async fn destination_defaults(clusters: &MirrorClusters<'_>) -> Option<Configs> {
     let destination = clusters.destination;
-    let name: Arc<str> = clusters.config.state.topic.as_str().into();
+    let name: Arc<str> = in_force(&clusters.config.state, destination)
+        .await
+        .topic
+        .into();
     let connection = destination.controller().await.ok()?;
 
     if destination.listing.topics.contains_key(&name) {

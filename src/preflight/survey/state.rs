@@ -33,9 +33,19 @@ pub async fn read(state: &config::State, destination: &Connected) -> Result<Read
     Err(unreadable(text, state, destination).await)
 }
 
+/// The settings, with the name of the topic that `run` would write on this cluster. If the cluster
+/// does not respond, the name stays, and the caller's next request reports that.
+pub(crate) async fn in_force(state: &config::State, cluster: &Connected) -> config::State {
+    let mut state = state.clone();
+    if let Ok(names) = cluster.cluster.state_topic(&state.topic).await {
+        state.topic = names.to_write.to_string();
+    }
+    state
+}
+
 /// The finding `text` about a state topic that cannot be read.
 pub(crate) async fn unreadable(text: &str, state: &config::State, cluster: &Connected) -> Finding {
-    let topic = [Scope::Name(state.topic.clone())];
+    let topic = [Scope::Name(in_force(state, cluster).await.topic)];
     let denied = cluster.missing_grant(text, &[READ, DESCRIBE], Kind::Topic, &topic);
     let denied = denied.await.ok().flatten();
     denied.unwrap_or_else(|| blocker(Code::StatesUnread, text, cluster.see_log()))
@@ -46,7 +56,7 @@ pub(crate) async fn unreadable(text: &str, state: &config::State, cluster: &Conn
 pub async fn of_source(state: &config::State, source: &Connected) -> Result<Upstream, Unread> {
     let upstream = Upstream::default();
     if let Some(states) = source.states(&state.topic).await.require()? {
-        upstream.set(&state.topic, states);
+        upstream.set(states);
     }
     Ok(upstream)
 }

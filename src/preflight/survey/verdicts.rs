@@ -71,7 +71,7 @@ async fn of_mirror(
     let pairing = Pairing::of(config, mirror, clusters, &states, &upstream);
     if let Some((states, listing)) = there {
         if let Seen::Is(states) = states {
-            upstream.set(topic, &states);
+            upstream.set(&states);
         }
         if let Some(pairing) = &pairing {
             pairing.look_for_state_topic(&listing).await;

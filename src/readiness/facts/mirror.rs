@@ -261,6 +261,10 @@ impl<'v> MirrorFacts<'v> {
         }
     }
 
+    pub(crate) fn lacks_state_topic(&self, cluster: &ClusterFacts) -> bool {
+        cluster.lacks_topic(cluster.state_topic(&self.setup.state_topic))
+    }
+
     pub(crate) fn active_topics(&self) -> ActiveTopics {
         match self.plan {
             Some(plan) => plan.active_topics(),

@@ -468,7 +468,7 @@ async fn plan_of_pair(
     let pairing = Pairing::of(config, mirror, clusters, &states.destination, &upstream)?;
 
     if states.source.is_loaded() {
-        upstream.set(&config.state.topic, &states.source);
+        upstream.set(&states.source);
     }
     pairing.look_for_state_topic(&source.listing).await;
     let listings = pairing

@@ -141,7 +141,7 @@ impl MirrorContext {
         side: Side,
         acls: Result<Option<BTreeSet<AclRule>>, Unread>,
     ) -> Result<AccessControl, AclError> {
-        let state_topic = self.states.topic_name().map_or("", |name| name);
+        let state_topic = self.states.configured_topic();
         let reader = self.reader(side);
         let reading = reader.access_control(acls.as_ref().map(Option::as_ref), state_topic);
 

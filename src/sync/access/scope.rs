@@ -70,7 +70,7 @@ impl ScopeReading {
             topics: self.topics.clone(),
             copied,
             is_pair: context.states.pairing(&context.mirror).is_some(),
-            state_topic: context.states.topic_name().map_or("", |name| name),
+            state_topic: context.states.configured_topic(),
             logins: self.logins.as_ref().map(Option::as_deref),
         })
     }

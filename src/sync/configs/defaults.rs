@@ -14,7 +14,7 @@ pub(crate) async fn broker_defaults(
     states: &Handle,
     timeout: Duration,
 ) -> Result<Configs, RequestError> {
-    let state_topic = Vec::from_iter(states.topic_name().cloned());
+    let state_topic = [states.model().topic_name()];
     let mut described = describe_configs(connection, &state_topic, timeout).await?;
     Ok(described
         .pop()

@@ -61,6 +61,7 @@ use truemirror_domain::state_topic::switch::SwitchStep;
 use truemirror_domain::topics::desired::{TopicGate, TopicSet};
 use truemirror_domain::topics::ending::is_gone;
 use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_kafka::cluster::state_topic::listed_name;
 use truemirror_kafka::cluster::{Metadata, TopicMetadata};
 use truemirror_removal::Settings;
 use truemirror_takeover::Takeover;
@@ -712,9 +713,7 @@ impl TopicReconciler {
             }
         }
 
-        let has_opened =
-            self.source_states
-                .open(context, &context.state_topic, source, &mut self.effects);
+        let has_opened = self.source_states.open(context, source, &mut self.effects);
         if has_opened {
             self.set_metadata_topics();
         }
@@ -1016,10 +1015,12 @@ impl TopicReconciler {
     /// Limits the regular metadata refreshes of both clusters to the mirror's topics. Only the
     /// listing of a round fetches all topics.
     fn set_metadata_topics(&self) {
-        let state_topic = self
-            .source_states
-            .is_read()
-            .then(|| Arc::clone(&self.context.state_topic));
+        let known = self.context.source.leaders();
+        let states = self.context.upstream.model();
+        let state_topic = states.into_iter().flat_map(|states| {
+            let newest = listed_name(&known.topics, &states.topic_name()).into();
+            [Arc::clone(&self.context.state_topic), newest]
+        });
         let at_source = self
             .topics
             .names(Topic::may_be_at_source)

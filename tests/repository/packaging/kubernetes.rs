@@ -184,20 +184,21 @@ fn documented(side: &str) -> Permissions {
     let page = std::fs::read_to_string(root().join("docs/reference/permissions.md")).unwrap();
     let mut permissions = Permissions::new();
     let operation = Regex::new("--operation ([A-Za-z]+)").unwrap();
-    let resource = Regex::new("--(topic|group|cluster)(?: ([^ ]+))?$").unwrap();
+    let resource = Regex::new("--(topic|group|cluster)(?: ([^ ]+))?").unwrap();
     for line in page
         .lines()
         .filter(|line| line.starts_with("kafka-acls.sh") && line.contains(side))
     {
-        let found = resource.captures(line).unwrap();
-        let name = found
-            .get(2)
-            .map_or("", |name| name.as_str().trim_matches('\''));
-        let operations = operation.captures_iter(line).map(|one| one[1].to_owned());
-        permissions
-            .entry((found[1].to_owned(), name.to_owned()))
-            .or_default()
-            .extend(operations);
+        for found in resource.captures_iter(line) {
+            let name = found
+                .get(2)
+                .map_or("", |name| name.as_str().trim_matches('\''));
+            let operations = operation.captures_iter(line).map(|one| one[1].to_owned());
+            permissions
+                .entry((found[1].to_owned(), name.to_owned()))
+                .or_default()
+                .extend(operations);
+        }
     }
     assert!(!permissions.is_empty());
     permissions

@@ -67,10 +67,14 @@ PREFIX* or *. Strimzi 0.49 has Kafka 4, so the rights for older versions never a
   {{- $topics = append $topics (print (ternary $prefix "" (eq $.side "destination")) .) }}
 {{- end }}
 {{- $groups := include "truemirror.scopes" (dict "type" "group" "patterns" (($mirror.groups).include | default ".*")) | fromJsonArray }}
+{{- $stateTopics := list (($config.state).topic | default "__mirror_state") }}
+{{- if has "__mirror_state" $stateTopics }}
+  {{- $stateTopics = append $stateTopics "__truemirror_state" }}
+{{- end }}
 {{- $resources := dict
   "Topics" (dict "topic" $topics)
   "Originals" (dict "topic" $originals)
-  "StateTopic" (dict "topic" (list (($config.state).topic | default "__mirror_state")))
+  "StateTopic" (dict "topic" $stateTopics)
   "RescueTopics" (dict "topic" (list "__truemirror_rescue.*"))
   "ReplayJournal" (dict "topic" (list "__truemirror_replays"))
   "DrillTopics" (dict "topic" (list "truemirror-drill-*"))

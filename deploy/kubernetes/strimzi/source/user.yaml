@@ -18,6 +18,8 @@ spec:
         operations: [Describe, DescribeConfigs]
       - resource: {type: topic, name: "__mirror_state"}
         operations: [Describe, Read]
+      - resource: {type: topic, name: "__truemirror_state"}
+        operations: [Describe, Read]
       - resource: {type: topic, name: "orders"}
         operations: [Describe, DescribeConfigs, Read]
       - resource: {type: topic, name: "payments-", patternType: prefix}

@@ -1,17 +1,19 @@
 //! The topics and source clusters that a mirror must reject, with the messages that explain why:
 //! internal topics, topics that belong to another mirror, and a source with the wrong cluster ID.
 
+use crate::state_topic::name;
 use crate::topics::drill::is_of_drill;
 use crate::topics::rescue::{JOURNAL_TOPIC, is_rescue_topic};
 
 /// Internal topics of Kafka and truemirror. No filter can include them, because their records
 /// belong to one cluster.
-const NEVER_MIRRORED: [&str; 6] = [
+const NEVER_MIRRORED: [&str; 7] = [
     "__cluster_metadata",
     "__consumer_offsets",
-    "__mirror_state",
     "__share_group_state",
     "__transaction_state",
+    name::DEFAULT,
+    name::SUCCESSOR,
     JOURNAL_TOPIC,
 ];
 

@@ -6,6 +6,7 @@ use truemirror_config::{Config, Mirror, Scope};
 use truemirror_domain::address::Address;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::side::Side;
+use truemirror_domain::state_topic::name::candidates;
 use truemirror_domain::topics::drill;
 use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::topics::rescue::{JOURNAL_TOPIC, RESCUE_PREFIX, TRANSACTIONAL_PREFIX};
@@ -207,7 +208,10 @@ impl Direction<'_> {
         match resource {
             Resource::Topics => (Kind::Topic, self.topics(side)),
             Resource::Originals => (Kind::Topic, self.topics(Side::Source)),
-            Resource::StateTopic => (Kind::Topic, name(&self.config.state.topic)),
+            Resource::StateTopic => {
+                let names = candidates(&self.config.state.topic).into_iter();
+                (Kind::Topic, names.flat_map(name).collect())
+            }
             Resource::RescueTopics => (Kind::Topic, prefix(RESCUE_PREFIX)),
             Resource::ReplayJournal => (Kind::Topic, name(JOURNAL_TOPIC)),
             Resource::DrillTopics => (Kind::Topic, prefix(drill::PREFIX)),
@@ -340,7 +344,8 @@ mod tests {
         let each = vec![
             "COPY --topic t",
             "COPY --topic p- prefixed",
-            "Create Write Read Describe DescribeConfigs --topic __mirror_state",
+            "Create Write Read Describe DescribeConfigs --topic __mirror_state \
+             --topic __truemirror_state",
             "Create Write Read Describe --topic '__truemirror_rescue.' prefixed",
             "Read Delete Describe AlterConfigs DescribeConfigs --group g- prefixed",
             "Read --group '*'",
@@ -359,13 +364,14 @@ mod tests {
         };
         let source = vec![
             "Read Describe DescribeConfigs --topic t",
-            "Read Describe --topic __mirror_state",
+            "Read Describe --topic __mirror_state --topic __truemirror_state",
             "Describe --transactional-id '*'",
             "Describe Alter DescribeConfigs IdempotentWrite --cluster",
         ];
         let destination = vec![
             "COPY --topic t",
-            "Create Write Read Describe DescribeConfigs --topic __mirror_state",
+            "Create Write Read Describe DescribeConfigs --topic __mirror_state \
+             --topic __truemirror_state",
             "Read --group truemirror",
             "Describe Alter ClusterAction DescribeConfigs --cluster",
         ];

@@ -258,9 +258,8 @@ fn add_removal(facts: &MirrorFacts<'_>, script: &mut Script) {
         None => {}
     }
 
-    let state_topic = facts.setup.state_topic.as_str();
     let mut sites: Vec<_> = sides.iter().map(|side| facts.cluster(*side)).collect();
-    sites.retain(|cluster| !cluster.lacks_topic(&facts.setup.state_topic));
+    sites.retain(|cluster| !facts.lacks_state_topic(cluster));
     script.comment(&format!(
         "Before you run the following commands, stop truemirror on all hosts at {}, disable \
          its service,\n\
@@ -281,7 +280,12 @@ fn add_removal(facts: &MirrorFacts<'_>, script: &mut Script) {
         "Delete truemirror's state topic.",
         sites
             .iter()
-            .filter_map(|site| delete_own_topics(site, |name| name == state_topic))
+            .filter_map(|site| {
+                // A reserved topic may have the records of Kafka's own mirroring.
+                let own = site.state_topic(&facts.setup.state_topic);
+                let is_reserved = site.listed_topic(own)?.is_internal;
+                delete_own_topics(site, |name| name == own && !is_reserved)
+            })
             .collect(),
     );
     for side in sides {
@@ -293,11 +297,9 @@ fn add_removal(facts: &MirrorFacts<'_>, script: &mut Script) {
 /// truemirror's state topic or ACLs on a cluster. `None` if there are none.
 fn mirrors_that_need(facts: &MirrorFacts<'_>, side: Side) -> Option<String> {
     let cluster_id = facts.cluster(side).cluster_id.clone().unwrap_or_default();
-    let has_state_topic = facts
-        .cluster(side)
-        .topic_id(&facts.setup.state_topic)
-        .is_some();
-    if has_state_topic
+    let cluster = facts.cluster(side);
+    let state_topic = cluster.state_topic(&facts.setup.state_topic);
+    if cluster.topic_id(state_topic).is_some()
         && facts
             .states_on(side)
             .is_none_or(|states| !states.is_loaded())
@@ -332,7 +334,7 @@ fn topic_and_group_removals(facts: &MirrorFacts<'_>, side: Side) -> Vec<String> 
             cluster.name()
         ));
     }
-    if !cluster.lacks_topic(&facts.setup.state_topic) {
+    if !facts.lacks_state_topic(cluster) {
         groups.push(Arc::clone(&facts.setup.group));
     }
 

@@ -152,8 +152,7 @@ pub(crate) fn has_no_process(facts: &MirrorFacts<'_>) -> bool {
             facts.destination.listing.is_known() && pair.local.plan.link == Link::NeverRan
         }
         Some(_) | None => {
-            !facts.situation.is_in_process
-                && facts.destination.lacks_topic(&facts.setup.state_topic)
+            !facts.situation.is_in_process && facts.lacks_state_topic(facts.destination)
         }
     }
 }

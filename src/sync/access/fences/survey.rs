@@ -106,7 +106,7 @@ impl<'s> Surveyor<'s> {
             |principal: &str| settings.standby_readers.matches_principal(principal);
         let mut exemptions = Exemptions {
             identity: Identity {
-                state_topic: self.context.states.topic_name().map_or("", |name| name),
+                state_topic: self.context.states.configured_topic(),
                 principal: own_principal.as_deref(),
                 is_superuser: false,
             },

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use truemirror_coordinator::{ReadModel, read_elsewhere};
 use truemirror_kafka::cluster::Metadata;
+use truemirror_kafka::cluster::state_topic::listed_name;
 
 use crate::topics::context::Context;
 use crate::topics::describe::count;
@@ -43,15 +44,15 @@ impl SourceStates {
         })
     }
 
-    /// Begins to read the state topic `name` when it first appears in the source's metadata.
+    /// Begins to read the state topic when it first appears in the source's metadata.
     /// Returns true if the reading begins now.
     pub(crate) fn open(
         &mut self,
         context: &Context,
-        name: &Arc<str>,
         source: &Metadata,
         effects: &mut Effects,
     ) -> bool {
+        let name = listed_name(&source.topics, &context.state_topic);
         let listed = source.topics.get(name);
         let Some(listed) = listed.filter(|listed| listed.error.is_none() && !self.is_read()) else {
             return false;
@@ -59,7 +60,7 @@ impl SourceStates {
 
         let (model, reading) = read_elsewhere(
             context.source.clone(),
-            Arc::clone(name),
+            name.into(),
             count(listed),
             context.request_timeout,
             // This token is never cancelled. The reading ends when the reconciler is dropped.
@@ -77,7 +78,7 @@ impl SourceStates {
         }));
         effects.push(next_change(model.watch()));
 
-        context.upstream.set(name, &model);
+        context.upstream.set(&model);
         self.reading = Some(Reading {
             model,
             since: Instant::now(),
