@@ -61,6 +61,8 @@ pub struct StuckWatermark {
 enum Blocker {
     /// The leader holds the high watermark on purpose.
     BelowMinimumIsr,
+    /// An operator's reassignment must not be replaced.
+    Reassigning,
     ReorderFailed(String),
 }
 
@@ -78,6 +80,11 @@ impl fmt::Display for StuckWatermark {
             Some(Blocker::BelowMinimumIsr) => write!(
                 f,
                 "the ISR is smaller than {MIN_INSYNC_REPLICAS}, so restore or reassign a replica"
+            ),
+            Some(Blocker::Reassigning) => write!(
+                f,
+                "a reassignment is pending; list it with kafka-reassign-partitions.sh --list, and \
+                 execute it again if it does not have the intended replicas"
             ),
             Some(Blocker::ReorderFailed(error)) => write!(
                 f,
@@ -223,7 +230,9 @@ impl WatermarkWatch {
             return Ok(());
         }
 
-        retain_unmoved(&calls, &mut originals).await?;
+        for partition in retain_unmoved(&calls, &mut originals).await? {
+            self.set_blocker(&partition, Blocker::Reassigning);
+        }
         let targets: Vec<_> = originals
             .iter()
             .map(|(partition, order)| (partition.clone(), Some(swapped(order))))
@@ -238,10 +247,22 @@ impl WatermarkWatch {
              reordering the replicas for a moment, so that the leaders recompute them"
         );
         // A request without a response may have been carried out.
+        let reordered = Vec::from_iter(originals.keys().cloned());
         self.to_restore.extend(originals);
         for (partition, refusal) in calls.assign(targets).await? {
             self.to_restore.remove(&partition);
             self.set_blocker(&partition, Blocker::ReorderFailed(refusal.to_string()));
+        }
+
+        // A new order alone is never pending. So a reassignment has begun since the check, and
+        // Kafka has no conditional request that would have left it alone.
+        for partition in calls.all_pending(&reordered).await? {
+            warn!(
+                %partition,
+                "a reassignment began while truemirror was reordering the replicas on the \
+                 destination, and may have been reversed; execute it again"
+            );
+            self.set_blocker(&partition, Blocker::Reassigning);
         }
         Ok(())
     }
@@ -314,14 +335,16 @@ async fn connect(cluster: &Cluster) -> Result<Replicas<'_>, TakeoverError> {
 
 /// Drops the partitions that someone is reassigning, or has reassigned to other brokers. Assigning
 /// an order would undo that, and an operator is likely to move replicas off a failed disk.
+/// Returns those whose reassignment is pending.
 async fn retain_unmoved(
     calls: &Replicas<'_>,
     orders: &mut ReplicaOrders,
-) -> Result<(), TakeoverError> {
+) -> Result<Vec<TopicPartition>, TakeoverError> {
     // In this order, a reassignment that completes between the two reads shows in the first.
     let partitions: Vec<_> = orders.keys().cloned().collect();
-    for partition in calls.all_pending(&partitions).await? {
-        orders.remove(&partition);
+    let pending = calls.all_pending(&partitions).await?;
+    for partition in &pending {
+        orders.remove(partition);
     }
     let metadata = calls
         .metadata(Topics::Named(topics_of(&partitions)))
@@ -332,7 +355,7 @@ async fn retain_unmoved(
             BTreeSet::from_iter(&shown.replicas) == BTreeSet::from_iter(order.iter())
         })
     });
-    Ok(())
+    Ok(pending)
 }
 
 /// `None` if all replicas are in sync. A follower is then just slow, and either its next fetch or
