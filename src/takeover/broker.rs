@@ -139,6 +139,7 @@ impl Registration<'_> {
             rack,
             features,
             cordons,
+            ..
         } = self.cluster_info;
 
         let features = features.iter().map(|feature| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::api_versions_response::SupportedFeatureKey;
-use truemirror_domain::takeover::{largest_rack, obeys_cordon};
+use truemirror_domain::takeover::{is_tested, largest_rack, obeys_cordon};
 use truemirror_kafka::admin::{describe_broker_configs, effective};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics, metadata_request};
 use truemirror_wire::api::api_versions::versions_request;
@@ -41,9 +41,19 @@ pub(super) struct ClusterInfo {
     /// True if the controllers support cordoning, with which a broker asks them not to place new
     /// partitions on it.
     pub(super) cordons: bool,
+    pub(super) is_tested: bool,
 }
 
 impl ClusterInfo {
+    /// Rejects a cluster whose followers may send requests that truemirror cannot serve.
+    pub(super) fn check_version(&self) -> Result<(), TakeoverError> {
+        let reason = "the destination's metadata.version is above 4.4-IV2, the newest with which \
+                      takeovers were tested, so fills use \"append\" and truncations wait: upgrade \
+                      truemirror, or set on_divergence = \"recreate\"";
+        let refusal = || TakeoverError::Refused(reason.to_owned());
+        self.is_tested.then_some(()).ok_or_else(refusal)
+    }
+
     /// Rejects a cluster that would place new partitions on truemirror.
     pub(super) fn check_placement(&self) -> Result<(), TakeoverError> {
         let listener = &self.listener;
@@ -210,13 +220,15 @@ pub(super) async fn describe(
     let versions = versions.map_err(|error| TakeoverError::retriable(CONTEXT, &error))?;
     let mut finalized = versions.finalized_features.iter();
     let metadata_version = finalized.find(|feature| &*feature.name == "metadata.version");
+    let metadata_version = metadata_version.map(|feature| feature.max_version_level);
     let racks = metadata.brokers.values().map(|node| node.rack.clone());
 
     Ok(ClusterInfo {
         cluster_id: metadata.cluster_id.clone().unwrap_or_default(),
         listener,
         rack: largest_rack(&racks.collect::<Vec<_>>()),
-        cordons: obeys_cordon(metadata_version.map(|feature| feature.max_version_level)),
+        cordons: obeys_cordon(metadata_version),
+        is_tested: is_tested(metadata_version),
         features: versions.supported_features,
     })
 }

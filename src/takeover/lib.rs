@@ -27,6 +27,7 @@ mod taken_partition;
 mod uploads;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -135,6 +136,7 @@ pub struct Takeover {
     /// Allows one takeover at a time across all topics and mirrors, because there is only one
     /// broker id. Waiting for this lock is bounded, because each step of a takeover has a deadline.
     broker_id_lock: Arc<Mutex<()>>,
+    is_untested: Arc<AtomicBool>,
 }
 
 impl Takeover {
@@ -152,7 +154,13 @@ impl Takeover {
             client_id: connection.client_id.as_str().into(),
             timeout: limit,
             broker_id_lock: Arc::default(),
+            is_untested: Arc::default(),
         }
+    }
+
+    /// True if the cluster was too new for takeovers when its settings were last read.
+    pub fn is_untested(&self) -> bool {
+        self.is_untested.load(Ordering::Relaxed)
     }
 
     pub fn has_authentication(&self) -> bool {
@@ -218,6 +226,7 @@ impl Takeover {
     pub async fn check(&self) -> Result<(), TakeoverError> {
         let _broker_id_guard = self.broker_id_lock.lock().await;
         let cluster_info = self.cluster_info().await?;
+        cluster_info.check_version()?;
         BrokerAuthenticator::new(&self.config, &cluster_info.listener).await?;
 
         // These requests name no partitions, so they change nothing, but they need the same
@@ -230,6 +239,8 @@ impl Takeover {
     /// Reads the settings of the brokers, and checks that the controllers would accept us.
     async fn cluster_info(&self) -> Result<ClusterInfo, TakeoverError> {
         let cluster_info = cluster_info::describe(&self.cluster, self.timeout).await?;
+        self.is_untested
+            .store(!cluster_info.is_tested, Ordering::Relaxed);
         let mut controllers = self.controllers();
 
         // No broker has this epoch, so the response says only whether we may send heartbeats.
@@ -361,6 +372,7 @@ impl Takeover {
     ) -> Result<(), TakeoverError> {
         let _broker_id_guard = self.broker_id_lock.lock().await;
         let cluster_info = self.cluster_info().await?;
+        cluster_info.check_version()?;
         self.strays().check_id().await?;
 
         let partitions: Vec<_> = cuts.iter().map(|cut| cut.partition.clone()).collect();

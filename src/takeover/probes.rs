@@ -54,7 +54,10 @@ pub async fn probe_brokers(cluster: &Cluster, timeout: Duration) -> Support {
     let Ok(cluster_info) = describe(cluster, timeout).await else {
         return Support::Unknown;
     };
-    if let Err(error) = cluster_info.check_placement() {
+    if let Err(error) = cluster_info
+        .check_version()
+        .and_then(|()| cluster_info.check_placement())
+    {
         let cause = error.to_string();
         return Support::Impossible { cause };
     }

@@ -80,6 +80,7 @@ impl Takeover {
         known: &mut KnownOutcomes,
     ) -> Result<(), TakeoverError> {
         let cluster_info = self.cluster_info().await?;
+        cluster_info.check_version()?;
         let leftovers = self.strays().find_leftovers(cluster_info.cordons).await?;
 
         let mut checked = Vec::new();

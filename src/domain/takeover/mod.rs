@@ -29,7 +29,9 @@ mod uploads;
 mod model;
 
 pub use self::cut_log::{CutLog, FollowerRequest, FollowerResponse};
-pub use self::placement::{RealBroker, is_added, is_stray, largest_rack, obeys_cordon, without_us};
+pub use self::placement::{
+    RealBroker, is_added, is_stray, is_tested, largest_rack, obeys_cordon, without_us,
+};
 pub use self::served_log::{Demand, Served, ServedLog, Unserved};
 pub use self::steps::{AbortReason, Aim, ShownReplicas, TakeoverStep, next, without_isr};
 pub use self::uploads::{Tiering, TruncationBlocker, Uploads};

@@ -15,6 +15,10 @@ use crate::types::BrokerId;
 /// The feature level of `metadata.version` 4.3-IV0, the first in which cordons have an effect.
 const CORDONS_FROM: i16 = 30;
 
+/// The level of 4.4-IV2, the newest `metadata.version` with which takeovers were tested. Followers
+/// choose the versions of their requests by it, and truemirror must serve those.
+const NEWEST_TESTED: i16 = 33;
+
 /// A registered broker other than truemirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RealBroker {
@@ -27,6 +31,11 @@ pub struct RealBroker {
 /// the cordon and ignore it.
 pub fn obeys_cordon(metadata_version: Option<i16>) -> bool {
     metadata_version.is_some_and(|level| level >= CORDONS_FROM)
+}
+
+/// True if takeovers were tested with this finalized `metadata.version`.
+pub fn is_tested(metadata_version: Option<i16>) -> bool {
+    metadata_version.is_none_or(|level| level <= NEWEST_TESTED)
 }
 
 /// Chooses the rack in which truemirror registers, given the racks of the unfenced brokers. The

@@ -15,6 +15,7 @@ use truemirror_domain::fill::{
 use truemirror_domain::reasons::{Code, Reason};
 use truemirror_domain::shard::PartitionWrite;
 use truemirror_domain::throughput::hole_pace::{Rates, Waits};
+use truemirror_takeover::Takeover;
 
 use super::Partition;
 use crate::context::Context;
@@ -83,9 +84,18 @@ impl Partition {
             .source_ends
             .map_or(0, |ends| ends.last_stable_offset);
         let source_end = fetched_end.max(self.listed_source_end);
+        let is_untested = cx
+            .parts
+            .takeover
+            .as_ref()
+            .is_some_and(Takeover::is_untested);
+        let method = match fill.method {
+            Method::Takeover if is_untested => Method::Append,
+            method => method,
+        };
 
         FillConditions {
-            method: fill.method,
+            method,
             threshold: fill.threshold,
             partitions: partitions.unwrap_or(1),
             may_lead: self.takeover().may_lead(),
@@ -93,7 +103,7 @@ impl Partition {
             measured: self.fill_range().map_or(Duration::ZERO, |fill_range| {
                 self.hole_pace.time_for(fill_range)
             }),
-            is_awaited: fill.method == Method::Takeover && self.is_awaited(cx),
+            is_awaited: method == Method::Takeover && self.is_awaited(cx),
             is_initial: self.is_in_initial_sync(),
             has_transactions: self.has_transactions,
             may_serve: matches!(gate, Some(TopicGate::Held(hold)) if hold.may_serve),

@@ -215,7 +215,7 @@ async fn check_destination(
     let states = survey::state::read(&config.state, destination).await;
 
     if site == WhichSite::Own {
-        takeover::check(&config.destination, destination, report).await;
+        takeover::check(config, destination, report).await;
     }
     states.ok()
 }
