@@ -173,6 +173,7 @@ pub(super) fn read_request(mirror: &Arc<str>, keys: &[MirrorPartition]) -> ReadM
             name,
             partitions,
         }),
+        is_routed: true,
     }
 }
 

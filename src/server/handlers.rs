@@ -286,7 +286,11 @@ impl Service for MirrorService {
             let keys = indexes()
                 .map(|index| MirrorPartition::new(&mirror, &name, index))
                 .collect();
-            let responses = self.states.read_here(keys).await;
+            let responses = if request.is_routed {
+                self.states.read_here(keys).await
+            } else {
+                self.states.read(&mirror, keys).await
+            };
             let partitions = indexes()
                 .zip(responses)
                 .map(|(index, response)| read_result(index, response))
@@ -304,6 +308,12 @@ impl Service for MirrorService {
         &self,
         request: WriteMirrorStatesRequest,
     ) -> WriteMirrorStatesResponse {
+        if !request.stopped_topics.is_empty() {
+            let message = "StoppedTopics is not supported, and nothing was written; to make topics \
+                           writable, send StopMirrorTopics or run truemirror failover";
+            return MirrorResponse::refused(ErrorCode::INVALID_REQUEST, Some(message.into()));
+        }
+
         let mirror = request.mirror_name;
         let generation = generation_of(&request.incarnation);
         let mut writes = Vec::new();
@@ -320,8 +330,13 @@ impl Service for MirrorService {
             }
         }
 
-        // Write all topics at once, because each call waits for an append.
-        let responses = self.states.write_here(generation, writes).await;
+        // Write all topics at once, because each call waits for an append. Only truemirror's own
+        // processes name themselves, and they have chosen this one as the coordinator.
+        let responses = if request.incarnation.is_empty() {
+            self.states.write(&mirror, writes).await
+        } else {
+            self.states.write_here(generation, writes).await
+        };
 
         // The responses have the order of the writes.
         let mut responses = responses.into_iter();

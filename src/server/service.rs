@@ -69,11 +69,9 @@ services! {
         list_cluster_mirrors: ListClusterMirrorsRequest => ListClusterMirrorsResponse;
         /// Describes the partitions that this process mirrors, and lists the other processes.
         describe_cluster_mirrors: DescribeClusterMirrorsRequest => DescribeClusterMirrorsResponse;
-        /// Reads the states of partitions. This process must be the one that writes their part of
-        /// the state topic.
+        /// Reads the states of partitions from their coordinators.
         read_mirror_states: ReadMirrorStatesRequest => ReadMirrorStatesResponse;
-        /// Writes the states of partitions. This process must be the one that writes their part of
-        /// the state topic.
+        /// Writes the states of partitions at their coordinators.
         write_mirror_states: WriteMirrorStatesRequest => WriteMirrorStatesResponse;
         /// Pauses the mirroring of topics.
         pause_mirror_topics: PauseMirrorTopicsRequest => PauseMirrorTopicsResponse;

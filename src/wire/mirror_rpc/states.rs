@@ -29,6 +29,11 @@ wire_struct! {
         /// The data for the topics.
         topics: Vec<ReadMirrorStatesTopic> [0..],
     }
+    tagged {
+        /// Ours: the sender has chosen this process as the coordinator. Such a request is never
+        /// forwarded, so two processes cannot pass it back and forth.
+        1000 => is_routed: bool [0..],
+    }
 }
 
 wire_struct! {

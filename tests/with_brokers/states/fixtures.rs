@@ -19,6 +19,7 @@ pub(crate) fn read_request(mirror: &str, topic: &str, indexes: &[i32]) -> ReadMi
         partition_index: *index,
     });
     ReadMirrorStatesRequest {
+        is_routed: false,
         mirror_name: mirror.into(),
         topics: vec![ReadMirrorStatesTopic {
             name: topic.into(),

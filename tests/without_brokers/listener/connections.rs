@@ -310,6 +310,7 @@ async fn frame(stream: &mut TcpStream) -> (i32, Reader) {
 
 fn read_request(mirror: &str) -> ReadMirrorStatesRequest {
     ReadMirrorStatesRequest {
+        is_routed: true,
         mirror_name: mirror.into(),
         topics: Vec::new(),
     }

@@ -809,7 +809,7 @@ fn read_mirror_states_matches_its_golden_bytes() {
     request(
         0,
         r##"
-        00 00 00 28                  # length
+        00 00 00 2c                  # length
         00 64 00 00                  # api key 100, version 0
         00 00 00 07                  # correlation id
         00 03 "cli"                  # client id, with a classic length
@@ -823,9 +823,11 @@ fn read_mirror_states_matches_its_golden_bytes() {
             00 00 00 05              # partition index
             00                       # no tagged fields
           00                         # no tagged fields
-        00                           # no tagged fields
+        01                           # tagged fields: 1
+          e8 07 01 01                # tag 1000, 1 byte: is routed
         "##,
         ReadMirrorStatesRequest {
+            is_routed: true,
             mirror_name: "east".into(),
             topics: vec![ReadMirrorStatesTopic {
                 name: "orders".into(),
