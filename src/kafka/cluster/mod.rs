@@ -273,6 +273,12 @@ impl Cluster {
         self.inner.broker(id, lane.into()).await
     }
 
+    /// Closes a connection that will not be used again. Its broker would never find it idle, if it
+    /// makes clients authenticate again.
+    pub fn close_lane(&self, id: BrokerId, lane: Lane) {
+        self.inner.pool.remove(Key::Broker(id, lane.into()));
+    }
+
     /// Like [`Cluster::broker`], but returns one of the connections that are reserved for
     /// overlapped appends, which wait only for the leader.
     pub async fn for_overlap(

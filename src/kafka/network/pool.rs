@@ -370,6 +370,14 @@ impl Pool {
         }
     }
 
+    /// Closes the connection of `key`, and forgets it.
+    pub(crate) fn remove(&self, key: Key) {
+        let slot = self.slots().remove(&key);
+        if let Some(connection) = slot.and_then(|slot| slot.usable()) {
+            connection.close();
+        }
+    }
+
     /// Closes the connections to an address. Their requests fail immediately.
     pub(crate) fn close_at(&self, address: &Address) {
         for slot in self.slots().values() {

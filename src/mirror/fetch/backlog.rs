@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use truemirror_domain::memory::Overhead;
 use truemirror_domain::throughput::fetch_sizes::Distance;
+use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::records::fetcher::FetchOutcome;
 
 use super::entry_bytes;
@@ -77,6 +78,10 @@ impl Backlog {
     /// for requests in flight would make it faster.
     pub(super) fn limiting_round_trip(&self) -> Option<Duration> {
         (self.distance).limiting_round_trip(self.len(), self.memory_bytes, self.in_flight)
+    }
+
+    pub(super) fn idle_lanes(&self) -> impl Iterator<Item = Lane> {
+        self.idle.iter().map(|connection| connection.lane)
     }
 
     pub(super) fn take_idle(&mut self) -> Option<FetchConnection> {

@@ -156,13 +156,6 @@ impl Fetchers {
             }
         }
 
-        // A fetcher without partitions stays until its requests have ended.
-        self.by_key.retain(|key, state| {
-            members.contains_key(key)
-                || state.sessions.has_requests()
-                || state.backlog.has_requests()
-        });
-
         for key in members.keys() {
             self.by_key.entry(*key).or_default();
         }
@@ -173,6 +166,19 @@ impl Fetchers {
         }
 
         memory.set_brokers(brokers);
+    }
+
+    /// Drops the fetchers without partitions once their requests have ended, and closes their
+    /// connections.
+    fn drop_unused(&mut self, cx: &Context) {
+        let is_unused = |_: &FetcherKey, state: &mut FetcherState| {
+            state.sessions.is_unused() && !state.backlog.has_requests()
+        };
+        for (key, state) in self.by_key.extract_if(.., is_unused) {
+            for lane in state.sessions.lanes().chain(state.backlog.idle_lanes()) {
+                cx.parts.source.close_lane(key.source, lane);
+            }
+        }
     }
 
     /// Wakes the fetcher of a partition. False if the partition needs another fetcher, because its
@@ -249,6 +255,7 @@ impl Fetchers {
         cx: &Context,
         effects: &mut Effects,
     ) {
+        self.drop_unused(cx);
         self.recoder.start(partitions, memory, cx, effects);
         if cx.is_ending || self.due.is_empty() || self.rate_limit.must_wait(effects) {
             return;

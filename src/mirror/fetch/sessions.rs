@@ -130,8 +130,14 @@ impl Sessions {
         }
     }
 
-    pub(super) fn has_requests(&self) -> bool {
-        !self.polls.values().all(LongPoll::is_ready)
+    /// True without partitions and without requests in flight.
+    pub(super) fn is_unused(&self) -> bool {
+        let mut polls = self.polls.values();
+        polls.all(|poll| poll.is_ready() && poll.members.is_empty())
+    }
+
+    pub(super) fn lanes(&self) -> impl Iterator<Item = Lane> {
+        self.polls.values().map(|poll| poll.lane)
     }
 
     /// The sessions without a request in flight, each with the time of its last one.
