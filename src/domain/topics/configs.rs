@@ -21,12 +21,16 @@ const TRIES: u32 = 3;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
+/// The limit for the decompressed size of a record, and its default. Kafka has it since 4.2.2.
+pub const DECOMPRESSED_LIMIT: (&str, &str) = ("max.decompressed.message.bytes", "2147483639");
+
 /// Configs that make brokers delete, reject or change records, with Kafka's defaults.
-const AFFECTING_RECORDS: [(&str, &str); 12] = [
+const AFFECTING_RECORDS: [(&str, &str); 13] = [
     (CLEANUP_POLICY, "delete"),
     ("compression.type", "producer"),
     ("delete.retention.ms", "86400000"),
     ("max.compaction.lag.ms", "9223372036854775807"),
+    DECOMPRESSED_LIMIT,
     ("max.message.bytes", "1048588"),
     ("message.timestamp.after.max.ms", "3600000"),
     ("message.timestamp.before.max.ms", "9223372036854775807"),

@@ -13,7 +13,7 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
-use truemirror_domain::topics::configs::{acts_otherwise, has_effect};
+use truemirror_domain::topics::configs::{DECOMPRESSED_LIMIT, acts_otherwise, has_effect};
 use truemirror_domain::topics::desired::{ConfigChange, SourceConfigs, Values, timestamp_limits};
 use truemirror_domain::types::BrokerId;
 use truemirror_wire::api::admin::text;
@@ -131,6 +131,15 @@ pub fn to_be_copied(source: &Configs, destination: &Configs) -> Configs {
         if destination.contains_key(&key) && reported != Some(&limit) {
             configs.insert(key, ConfigEntry::inherited(limit));
         }
+    }
+
+    // A broker that does not know this config has no such limit, and rejects the key.
+    let (key, unlimited) = DECOMPRESSED_LIMIT;
+    if destination.contains_key(key) {
+        let unlimited = ConfigEntry::inherited(unlimited.into());
+        configs.entry(key.into()).or_insert(unlimited);
+    } else {
+        configs.retain(|known, entry| &**known != key || entry.source == ConfigSource::TOPIC);
     }
 
     // Redpanda writes -1 for tombstones that never expire, which Kafka rejects.
