@@ -4,18 +4,22 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use truemirror_domain::failover::epochs::epoch_of_consumer;
 use truemirror_domain::types::{LeaderEpoch, TopicPartition};
+use truemirror_kafka::admin::log_dirs::cordoned_brokers;
 use truemirror_kafka::consumer_groups::offsets::logs;
 use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_wire::mirror_rpc::{EpochForecast, EpochForecastPartition};
 
-use super::survey::{Survey, TIMEOUT, survey};
+use super::survey::{PartitionEpochs, Survey, TIMEOUT, survey};
 
 /// Reported if the number of offsets that would be reread is unknown.
 const UNKNOWN_OFFSETS: i64 = -1;
+
+const CORDON_WAIT: Duration = Duration::from_secs(1);
 
 /// Returns the forecast for the topics that are still mirrored, or are not yet fully writable on
 /// the destination.
@@ -41,7 +45,8 @@ async fn forecast_partitions(
         return Err("the state topic is not loaded yet".to_owned());
     }
 
-    let survey = survey(context, &records).await?;
+    let mut survey = survey(context, &records).await?;
+    add_cordons(context, &mut survey).await;
     let mut repeats = repeated_offsets(context, &survey).await;
 
     let partitions = survey.into_iter().map(|(partition, epochs)| {
@@ -60,6 +65,26 @@ async fn forecast_partitions(
         }
     });
     Ok(partitions.collect())
+}
+
+/// Marks the partitions with a replica on a cordoned broker. Real elections need not ask, because
+/// the controller names the cause when it rejects them.
+async fn add_cordons(context: &MirrorContext, survey: &mut Survey) {
+    if !survey.values().any(PartitionEpochs::can_rise) {
+        return;
+    }
+
+    for broker in cordoned_brokers(&context.destination, CORDON_WAIT).await {
+        let on_broker = survey
+            .values_mut()
+            .filter(|one| one.copy.replicas.contains(&broker));
+        for epochs in on_broker {
+            epochs.barrier = Some(format!(
+                "an election reorders the replicas, which the controller rejects while broker \
+                 {broker} is cordoned; remove its cordoned.log.dirs"
+            ));
+        }
+    }
 }
 
 /// How many offsets the destination would rewind a consumer that has read all mirrored records on

@@ -21,7 +21,7 @@ pub mod broker_settings;
 mod configs;
 pub mod default_access;
 mod errors;
-pub mod log_sizes;
+pub mod log_dirs;
 pub mod markers;
 pub mod negotiation;
 pub mod new_topics;

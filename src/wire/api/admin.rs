@@ -114,7 +114,7 @@ calls! {
     DeleteRecordsRequest => DeleteRecordsResponse;
     "OffsetForLeaderEpoch" key 23, versions 3..=4, flexible from 4:
     OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse;
-    "DescribeLogDirs" key 35, versions 2..=2, flexible from 2:
+    "DescribeLogDirs" key 35, versions 2..=5, flexible from 2:
     DescribeLogDirsRequest => DescribeLogDirsResponse;
     "AlterPartitionReassignments" key 45, versions 0..=1, flexible from 0:
     AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse;

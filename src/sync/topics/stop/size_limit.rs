@@ -23,7 +23,7 @@ use truemirror_domain::topics::size_limit::{PartitionSizes, RETENTION_BYTES, is_
 use truemirror_domain::topics::tiering::Tiering;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::admin::effective;
-use truemirror_kafka::admin::log_sizes::log_sizes;
+use truemirror_kafka::admin::log_dirs::log_sizes;
 use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::topic_ends;

@@ -1,4 +1,4 @@
-//! Reads the size on disk of each partition from its leader, with DescribeLogDirs.
+//! What DescribeLogDirs shows: the size of each partition on its leader's disk, and cordoned brokers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +12,31 @@ use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::api::admin::text;
 
 use crate::cluster::{Cluster, Lane, TopicMetadata};
+
+/// The brokers whose log directories are all in `cordoned.log.dirs`. The controller rejects every
+/// assignment that names one, even a new order of the same replicas. Omits brokers that do not
+/// respond within `time_limit`.
+pub async fn cordoned_brokers(cluster: &Cluster, time_limit: Duration) -> Vec<BrokerId> {
+    let request = DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
+    let if_cordoned = async |broker| {
+        let connection = cluster.broker(broker, Lane::Control).await.ok()?;
+        let response = connection.call(&request, cluster.options().request_timeout);
+        let directories = response.await.ok()?.results;
+        let is_cordoned = directories.iter().map(|directory| directory.is_cordoned);
+        is_cordoned.min()?.then_some(broker)
+    };
+
+    let brokers = Vec::from_iter(cluster.leaders().brokers.keys().copied());
+    let calls = brokers
+        .into_iter()
+        .map(|id| timeout(time_limit, if_cordoned(id)));
+    join_all(calls)
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect()
+}
 
 /// The size in bytes of each partition of `topics`, from the leaders in `listed`. Omits the
 /// partitions of a leader that does not respond within `time_limit`. The result is empty without
