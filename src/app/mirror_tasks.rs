@@ -198,6 +198,7 @@ impl MirrorBuilder<'_> {
             topics,
             states: process.states.clone(),
             upstream: Upstream::default(),
+            known_logs: Default::default(),
             metrics: process.metrics.clone(),
             jobs: Arc::new(Jobs::new(
                 name.into(),
@@ -299,6 +300,7 @@ impl MirrorBuilder<'_> {
                 source: Arc::clone(&context.source_contact),
                 destination: Arc::clone(&context.destination_contact),
             },
+            &context.known_logs,
         );
         let inspector = Arc::new(inspector);
         let switcher = Switcher {

@@ -25,7 +25,7 @@ pub type Copies = BTreeMap<TopicPartition, RangeInclusive<i64>>;
 pub type Originals = BTreeMap<TopicPartition, SourceOffsets>;
 
 /// The offsets of a log on the source.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceOffsets {
     pub log_start: i64,
     pub last_stable: i64,

@@ -4,10 +4,13 @@
 //! to the old copy, and both logs end with the same records again. So this compares the oldest
 //! records that both logs have. Retention and compaction remove records, but never change one, so
 //! they cause no difference.
+//!
+//! A topic is recreated as a whole. So once all of its partitions have been compared, one record
+//! from before that comparison, the *witness*, shows that the topic is still the same.
 
 use std::collections::BTreeMap;
-use std::ops::{Range, RangeInclusive};
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
@@ -41,11 +44,34 @@ pub struct RecreationCheck<'c> {
     pub states: &'c ReadModel,
     pub clusters: BySide<&'c Cluster>,
     pub listings: BySide<&'c Metadata>,
+    pub known: &'c KnownLogs,
+    /// True to compare the witness even if no offset has changed on the source. A new topic can
+    /// reach the very offsets of the old one.
+    pub is_thorough: bool,
     /// The time limit for reading the records of all partitions.
     pub time_limit: Duration,
 }
 
+/// The partitions whose last comparison has found no difference. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct KnownLogs(Arc<Mutex<BTreeMap<MirrorPartition, Compared>>>);
+
+impl KnownLogs {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<MirrorPartition, Compared>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Both logs of a partition, as a comparison has found them.
+#[derive(Clone, Copy, Debug)]
+struct Compared {
+    log: MirroredLog,
+    original: SourceOffsets,
+    copy_end: i64,
+}
+
 /// A partition whose logs were found equal when mirroring began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MirroredLog {
     destination_id: TopicId,
     /// Below this offset, the records of the destination's clients were found equal too.
@@ -61,6 +87,10 @@ impl RecreationCheck<'_> {
         is_wanted: &(dyn Fn(&str) -> bool + Sync),
     ) -> Readings<TopicPartition, bool> {
         let logs = self.mirrored_logs(is_wanted);
+        self.known.lock().retain(|key, compared| {
+            let is_asked = key.mirror == *self.mirror && is_wanted(&key.partition.topic);
+            !is_asked || logs.get(&key.partition) == Some(&compared.log)
+        });
         if logs.is_empty() {
             return Readings::NOT_ASKED;
         }
@@ -71,27 +101,95 @@ impl RecreationCheck<'_> {
         let originals = read_originals(self.clusters.source, &names, self.time_limit).await;
         let deadline = Instant::now() + self.time_limit;
 
-        let mut comparisons = Vec::new();
+        let mut results = Vec::new();
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
         for (name, log) in logs {
-            let comparison = copies.require(&name).and_then(|copy| {
-                Ok(OldestRecords {
-                    logs: self.logs_of(&name, log.destination_id),
-                    copy: copy.clone(),
-                    original: *originals.require(&name)?,
-                    adopted_end: log.adopted_end,
-                })
-            });
-            comparisons.push(async move {
-                let differs = match comparison {
-                    Ok(comparison) => comparison.compare_until(deadline).await,
-                    Err(cause) => Err(cause),
-                };
-                (name, differs)
-            });
+            match (copies.require(&name), originals.require(&name)) {
+                (Ok(copy), Ok(original)) => {
+                    let partitions = topics.entry(Arc::clone(&name.topic)).or_default();
+                    partitions.push(OldestRecords {
+                        logs: self.logs_of(&name, log.destination_id),
+                        key: MirrorPartition::new(self.mirror, &name.topic, name.partition),
+                        copy_start: *copy.start(),
+                        now: Compared {
+                            log,
+                            original: *original,
+                            copy_end: *copy.end(),
+                        },
+                    });
+                }
+                (Err(cause), _) | (_, Err(cause)) => results.push((name, Err(cause))),
+            }
         }
 
+        let witnesses = Vec::from_iter(topics.values().map(|all| self.confirm(all, deadline)));
+        stream::iter(witnesses)
+            .buffer_unordered(COMPARED_AT_ONCE)
+            .count()
+            .await;
+
+        let partitions = topics.values().flatten();
+        let comparisons = Vec::from_iter(partitions.map(|one| self.differs(one, deadline)));
         let compared = stream::iter(comparisons).buffer_unordered(COMPARED_AT_ONCE);
-        compared.collect::<Vec<_>>().await.into_iter().collect()
+        results.extend(compared.collect::<Vec<_>>().await);
+        results.into_iter().collect()
+    }
+
+    /// Carries the earlier comparisons of one topic's `partitions` forward if its witness is still
+    /// there, and otherwise forgets them.
+    async fn confirm(&self, partitions: &[OldestRecords], deadline: Instant) {
+        let earlier: Vec<_> = partitions
+            .iter()
+            .filter_map(|one| Some((one, *self.known.lock().get(&one.key)?)))
+            .collect();
+        let is_unchanged = earlier
+            .iter()
+            .all(|(one, then)| one.now.original == then.original);
+        if is_unchanged && !self.is_thorough {
+            return;
+        }
+
+        let witness = earlier
+            .iter()
+            .find(|(one, then)| one.shared_start() < then.copy_end);
+        let is_same = match witness {
+            Some((one, then)) => {
+                let found = one.compare_until(deadline).await;
+                matches!(found, Ok(Found::Equal { offset }) if offset < then.copy_end)
+            }
+            None => false,
+        };
+
+        let mut known = self.known.lock();
+        for (one, _) in earlier {
+            if is_same {
+                known.insert(one.key.clone(), one.now);
+            } else {
+                known.remove(&one.key);
+            }
+        }
+    }
+
+    /// Compares a partition, unless it is known to be equal. The result is kept at once, so that a
+    /// check that runs out of time leaves less work for the next one.
+    async fn differs(
+        &self,
+        one: &OldestRecords,
+        deadline: Instant,
+    ) -> (TopicPartition, Result<bool, Unread>) {
+        let name = one.key.partition.clone();
+        if self.known.lock().contains_key(&one.key) {
+            return (name, Ok(false));
+        }
+
+        let differs = one
+            .compare_until(deadline)
+            .await
+            .map(|found| found == Found::Different);
+        if differs == Ok(false) {
+            self.known.lock().insert(one.key.clone(), one.now);
+        }
+        (name, differs)
     }
 
     fn mirrored_logs(
@@ -151,57 +249,76 @@ impl RecreationCheck<'_> {
 
 /// The comparison of one partition.
 struct OldestRecords {
+    key: MirrorPartition,
     logs: BySide<Log>,
-    /// The start and the high watermark of the copy.
-    copy: RangeInclusive<i64>,
-    original: SourceOffsets,
-    adopted_end: i64,
+    copy_start: i64,
+    now: Compared,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Found {
+    /// The logs have different records at the first offsets at which both have one, or the source's
+    /// log ends before the first mirrored record.
+    Different,
+    /// Both logs have the same record at this offset.
+    Equal {
+        offset: i64,
+    },
+    NothingToCompare,
 }
 
 impl OldestRecords {
-    async fn compare_until(&self, deadline: Instant) -> Result<bool, Unread> {
-        let cause = match timeout_at(deadline, Box::pin(self.differ())).await {
-            Ok(Ok(differs)) => return Ok(differs),
-            Ok(Err(error)) => chain(&error).to_string(),
-            Err(_) => "the time limit has passed".to_owned(),
-        };
+    fn shared_start(&self) -> i64 {
+        self.now.original.log_start.max(self.copy_start)
+    }
+
+    async fn compare_until(&self, deadline: Instant) -> Result<Found, Unread> {
+        let mut cause = "the time limit has passed".to_owned();
+        if Instant::now() < deadline {
+            match timeout_at(deadline, Box::pin(self.compare())).await {
+                Ok(Ok(found)) => return Ok(found),
+                Ok(Err(error)) => cause = chain(&error).to_string(),
+                Err(_) => {}
+            }
+        }
         Err(Unread::Incomplete(format!(
             "the oldest records of {} could not be compared: {cause}",
-            self.logs.source.partition
+            self.key.partition
         )))
     }
 
-    /// True if the logs have different records at the first offsets at which both have one, or if
-    /// the source's log ends before the first mirrored record.
-    async fn differ(&self) -> Result<bool, ReadError> {
-        let shared_start = self.original.log_start.max(*self.copy.start());
-        let mut from = shared_start;
+    async fn compare(&self) -> Result<Found, ReadError> {
+        let Compared {
+            log,
+            original,
+            copy_end,
+        } = self.now;
+        let mut from = self.shared_start();
 
         // Each cluster compacts at its own time. So the logs take turns in skipping to the next
         // record of the other, until both have one at the same offset.
-        loop {
-            let copied = first_records(&self.logs.destination, from..*self.copy.end()).await?;
-            let Some((offset, copied)) = copied else {
-                return Ok(false);
-            };
+        while let Some((offset, copied)) =
+            first_records(&self.logs.destination, from..copy_end).await?
+        {
             // A client has written to the standby, which says nothing about the source.
-            if !is_of_truemirror(copied.producer_id) && offset >= self.adopted_end {
-                return Ok(false);
+            if !is_of_truemirror(copied.producer_id) && offset >= log.adopted_end {
+                break;
             }
-            if offset >= self.original.log_end {
-                return Ok(from == shared_start);
+            if offset >= original.log_end && from == self.shared_start() {
+                return Ok(Found::Different);
             }
 
-            let original =
-                first_records(&self.logs.source, offset..self.original.last_stable).await?;
-            let Some((next_offset, original)) = original else {
-                return Ok(false);
+            let at_source = first_records(&self.logs.source, offset..original.last_stable).await?;
+            let Some((offset, at_source)) = at_source else {
+                break;
             };
-            if let Some(differs) = have_different_record(&original, &copied) {
-                return Ok(differs);
+            match have_different_record(&at_source, &copied) {
+                Some(true) => return Ok(Found::Different),
+                Some(false) => return Ok(Found::Equal { offset }),
+                None => from = offset,
             }
-            from = next_offset;
         }
+        Ok(Found::NothingToCompare)
     }
 }
 

@@ -12,6 +12,7 @@ use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::migration::acls::ActiveTopics;
 use truemirror_domain::side::BySide;
+use truemirror_inventory::recreation::KnownLogs;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::contact::Contact;
 
@@ -61,6 +62,7 @@ impl Inspector {
                 states: states.clone(),
                 process_states: None,
                 contacts: None,
+                known_logs: KnownLogs::default(),
                 upstream: upstream.clone(),
                 pairing,
             },
@@ -70,7 +72,13 @@ impl Inspector {
     /// Marks this as the inspector of a running process. Its view of the state topics can be
     /// outdated, so an inspection first waits until the process has read them to their end.
     #[must_use]
-    pub fn in_process(mut self, states: &Handle, contacts: BySide<Arc<Contact>>) -> Self {
+    pub fn in_process(
+        mut self,
+        states: &Handle,
+        contacts: BySide<Arc<Contact>>,
+        known_logs: &KnownLogs,
+    ) -> Self {
+        self.connections.known_logs = known_logs.clone();
         self.connections.process_states = Some(states.clone());
         self.connections.contacts = Some(contacts);
         self

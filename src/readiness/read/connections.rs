@@ -7,6 +7,7 @@ use std::time::Duration;
 use truemirror_coordinator::{Handle, Pairing, ReadModel, Upstream};
 use truemirror_domain::side::BySide;
 use truemirror_inventory::ClusterReader;
+use truemirror_inventory::recreation::KnownLogs;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::contact::Contact;
 
@@ -25,6 +26,7 @@ pub(crate) struct Connections {
     pub(crate) contacts: Option<BySide<Arc<Contact>>>,
     /// The state topic of the source.
     pub(crate) upstream: Upstream,
+    pub(crate) known_logs: KnownLogs,
     pub(crate) pairing: Option<Arc<Pairing>>,
 }
 

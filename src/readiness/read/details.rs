@@ -19,7 +19,7 @@ use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_domain::topics::size_limit::RETENTION_BYTES;
 use truemirror_domain::types::TopicPartition;
 use truemirror_inventory::TopicConfig;
-use truemirror_inventory::recreation::RecreationCheck;
+use truemirror_inventory::recreation::{KnownLogs, RecreationCheck};
 use truemirror_kafka::admin::effective;
 
 use super::connections::{Connections, Readers};
@@ -64,6 +64,7 @@ pub(crate) struct DetailReader<'r> {
     /// have the newest state.
     live_states: BySide<ReadModel>,
     pairing: Option<&'r Pairing>,
+    known_logs: &'r KnownLogs,
 }
 
 impl<'r> DetailReader<'r> {
@@ -84,6 +85,7 @@ impl<'r> DetailReader<'r> {
             readers,
             live_states,
             pairing: connections.pairing.as_deref(),
+            known_logs: &connections.known_logs,
         }
     }
 
@@ -329,6 +331,8 @@ impl<'r> DetailReader<'r> {
                 source,
                 destination,
             },
+            known: self.known_logs,
+            is_thorough: false,
             time_limit: self.readers.source.time_limit,
         };
         Box::pin(check.read(&|topic| survey.moving.contains(topic))).await

@@ -15,6 +15,7 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::DifferenceKind;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::desired::{TopicGate, TopicSet};
+use truemirror_inventory::recreation::KnownLogs;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::tools::Tools;
@@ -43,6 +44,8 @@ pub struct MirrorContext {
     pub states: Handle,
     /// The state topic on the source, if it has one.
     pub upstream: Upstream,
+    /// The logs that a source without topic IDs is known not to have recreated.
+    pub known_logs: KnownLogs,
     /// Every metric.
     pub metrics: Metrics,
     /// The outcomes of jobs.

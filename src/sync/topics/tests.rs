@@ -33,6 +33,7 @@ fn reconciler_of_all(states: Handle) -> (TopicReconciler, watch::Receiver<Arc<To
     let (sets, shown) = watch::channel(Arc::default());
     let metrics = Metrics::new("0").unwrap();
     let context = MirrorContext {
+        known_logs: Default::default(),
         mirror: "m".into(),
         source: cluster(Side::Source).unwrap(),
         destination: cluster(Side::Destination).unwrap(),

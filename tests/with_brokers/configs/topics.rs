@@ -23,7 +23,7 @@ use truemirror_domain::topics::read_only::ReadOnlyPolicy;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::cluster::{Cluster, ClusterOptions};
-use truemirror_kafka::membership::{GroupMember, GroupOptions, Identity};
+use truemirror_kafka::membership::{GroupMember, GroupOptions, Identity, StateTopicName};
 use truemirror_metrics::Metrics;
 use truemirror_sync::access::fences::{self, StandbyFences};
 use truemirror_sync::configs::ConfigSync;
@@ -75,6 +75,7 @@ fn context(
         topics,
         states,
         upstream: Upstream::default(),
+        known_logs: Default::default(),
         metrics: metrics.clone(),
         jobs: Arc::new(Jobs::new("test".into(), metrics, wall_clock_ms)),
         refresh_interval,
@@ -106,6 +107,9 @@ fn coordinators(destination: &KafkaCluster) -> (GroupMember, Coordinators, Handl
         watch::channel(Some(work.into())).1,
     );
     let (coordinators, states) = Coordinators::new(CoordinatorParts {
+        group_id: "unused".into(),
+        name_in_group: StateTopicName::new("unused"),
+        mirrors: Vec::new(),
         to_peers: truemirror_kafka::network::dial::Secured::default(),
         cluster: cluster(destination, Side::Destination),
         topic: StateTopic {

@@ -11,7 +11,7 @@ use truemirror_domain::shard::UnmirroredChange;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::unmirrored::{Unmirrored, UnmirroredCause};
 use truemirror_domain::types::TopicId;
-use truemirror_inventory::recreation::RecreationCheck;
+use truemirror_inventory::recreation::{KnownLogs, RecreationCheck};
 use truemirror_kafka::cluster::{Metadata, Topics};
 
 use crate::topics::context::Context;
@@ -31,9 +31,11 @@ pub(crate) fn review(context: &Arc<Context>, listings: BySide<Arc<Metadata>>) ->
             source: &*listings.source,
             destination: &*listings.destination,
         };
-        // After an error, the next round tries again. Each readiness check compares the records
-        // itself, and reports those that it cannot read.
-        note_recreated(&context, listings, &|_| true).await.ok();
+        // After an error, the next round tries again. A readiness check compares what has changed
+        // since, and reports the records that it cannot read.
+        note_recreated(&context, listings, &context.known_logs, &|_| true)
+            .await
+            .ok();
         Event::Measured
     }))
 }
@@ -44,6 +46,7 @@ pub(crate) fn review(context: &Arc<Context>, listings: BySide<Arc<Metadata>>) ->
 async fn note_recreated(
     context: &Context,
     listings: BySide<&Metadata>,
+    known: &KnownLogs,
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<bool, StepError> {
     // The epochs are read before the logs, so no note is written for a topic that was stopped or
@@ -57,6 +60,8 @@ async fn note_recreated(
             destination: &context.destination,
         },
         listings,
+        known,
+        is_thorough: true,
         time_limit: context.request_timeout,
     };
     let compared = Box::pin(check.read(is_wanted)).await;
@@ -102,7 +107,7 @@ async fn note_recreated(
     Ok(true)
 }
 
-/// Like `note_recreated`, for one topic and with fresh metadata.
+/// Like `note_recreated`, for all partitions of one topic and with fresh metadata.
 pub(crate) async fn note_if_recreated(
     context: &Context,
     topic: &Arc<str>,
@@ -120,5 +125,6 @@ pub(crate) async fn note_if_recreated(
         model.unmirrored_cause(&context.mirror, topic) == Some(UnmirroredCause::Recreated)
     };
     // A topic that already has the note is not compared again.
-    Ok(note_recreated(context, listings, &|name| *name == **topic).await? || is_noted())
+    let unknown = KnownLogs::default();
+    Ok(note_recreated(context, listings, &unknown, &|name| *name == **topic).await? || is_noted())
 }
