@@ -1,8 +1,11 @@
-# Runs truemirror follow, which points the Service of service.yaml to the active cluster: docs/guide/one-address.md
+# Runs truemirror follow, which points the Service kafka to the active cluster: docs/guide/one-address.md
 # Build the image from the Dockerfile in this directory, change the URLs and the hosts below, and run:
 #
 #   kubectl create secret generic truemirror-follow --from-file=east-token --from-file=west-token --from-file=ca.crt
-#   kubectl apply -f service.yaml -f follower.yaml
+#   kubectl create service externalname kafka --external-name kafka-east.example.org
+#   kubectl apply -f role.yaml -f follower.yaml
+#
+# Keep the Service out of every manifest. Applying one would point it back to the cluster that the manifest names.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -175,10 +175,19 @@ fn follower_command(pod: &Value) -> Vec<String> {
 #[tokio::test]
 async fn the_command_of_the_manifest_moves_the_service_with_its_service_account() {
     let kubernetes = Kubernetes::start().await;
-    for manifest in ["service.yaml", "follower.yaml"] {
-        let file = format!("--filename={}", example(manifest).display());
-        kubernetes.admin(&["create", &file]).await.unwrap();
-    }
+    let instructions = fs::read_to_string(example("follower.yaml")).unwrap();
+    let create = "create service externalname kafka --external-name kafka-east.example.org";
+    assert!(instructions.contains(create));
+    let create = Vec::from_iter(create.split(' '));
+    kubernetes.admin(&create).await.unwrap();
+    let apply = async || {
+        for manifest in ["role.yaml", "follower.yaml"] {
+            let file = format!("--filename={}", example(manifest).display());
+            kubernetes.admin(&["apply", &file]).await.unwrap();
+        }
+    };
+    apply().await;
+
     let get_pod = [
         "get",
         "deployment/truemirror-follow",
@@ -195,6 +204,7 @@ async fn the_command_of_the_manifest_moves_the_service_with_its_service_account(
         [outcome = kubernetes.in_pod(&command, "active", "west").await],
         outcome.is_ok()
     );
+    apply().await;
     assert_eq!(kubernetes.external_name().await, "kafka-west.example.org");
 
     kubernetes.in_pod(&command, "moving", "east").await.unwrap();

@@ -1,14 +1,5 @@
 # One bootstrap address for both clusters of a pair: docs/guide/one-address.md
-# follower.yaml runs truemirror follow as this service account, which may change only this Service.
-apiVersion: v1
-kind: Service
-metadata:
-  name: kafka
-spec:
-  type: ExternalName
-  # point-service changes this field, so do not let a deployment tool revert it.
-  externalName: kafka-east.example.org
----
+# follower.yaml runs truemirror follow as this service account, which may change only the Service kafka.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
