@@ -20,7 +20,9 @@ ARG TRUEMIRROR_COMMIT
 RUN cargo build --locked --profile dist --bin truemirror
 RUN deploy/licenses > LICENSES-third-party.txt
 
-FROM docker.io/library/debian:12.12-slim
+FROM docker.io/library/debian:12-slim
+# The base image is rebuilt less often than Debian publishes security updates.
+RUN apt-get update && apt-get upgrade --yes --no-install-recommends && rm -rf /var/lib/apt/lists/*
 COPY LICENSE /usr/share/doc/truemirror/LICENSE
 # The manual, at the same path as in the Debian package.
 COPY README.md CHANGELOG.md SECURITY.md /usr/share/truemirror/

@@ -120,7 +120,7 @@ fn copy_tree(from: &Path, to: &Path) {
 }
 
 #[test]
-fn base_images_are_pinned_and_match_the_toolchain() {
+fn base_images_match_the_toolchain_and_get_security_updates() {
     let [build, image] = &stages()[..] else {
         unreachable!("checked");
     };
@@ -135,12 +135,8 @@ fn base_images_are_pinned_and_match_the_toolchain() {
         format!("docker.io/library/rust:{channel}-bookworm")
     );
     // Bookworm is Debian 12: the C library of the build is that of the image.
-    let version = image
-        .base
-        .strip_prefix("docker.io/library/debian:12.")
-        .unwrap();
-    let minor = version.strip_suffix("-slim").unwrap();
-    assert!(minor.parse::<u32>().is_ok(), "{}", image.base);
+    assert_eq!(image.base, "docker.io/library/debian:12-slim");
+    assert!(image.only("RUN").contains("apt-get upgrade"));
 }
 
 #[test]
