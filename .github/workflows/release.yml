@@ -21,7 +21,7 @@ jobs:
       - if: github.ref_type == 'tag'
         run: deploy/release --tag "$GITHUB_REF_NAME" check
       - run: deploy/release chart
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: chart
           path: target/artifacts/truemirror*
@@ -49,7 +49,7 @@ jobs:
       - name: Let root use the clone of the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: deploy/release packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: packages-${{ runner.arch }}
           path: target/artifacts/truemirror*
@@ -67,7 +67,7 @@ jobs:
           persist-credentials: false
       # As root, the script installs buildah if the runner lacks it.
       - run: sudo deploy/release --repository "$GITHUB_REPOSITORY" image
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: image-${{ runner.arch }}
           path: target/artifacts/truemirror*
@@ -85,7 +85,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           path: target/artifacts
           merge-multiple: true
