@@ -68,6 +68,12 @@ mod tests {
     }
 
     #[test]
+    fn the_successor_of_the_state_topic_is_known_from_0_8() {
+        let versions = ["0.7.0", "0.8.0", "0.10.0", "1.0.0"];
+        assert_eq!(versions.map(reads_successor), [false, true, true, true]);
+    }
+
+    #[test]
     fn the_error_names_the_process_its_version_and_the_upgrade_step() {
         let error = check_version("process a at east", "0.6.0").unwrap_err();
         assert_eq!(

@@ -81,6 +81,8 @@ pub struct ClusterOptions {
     /// Heap of a broker.
     pub heap_mib: u32,
     pub java_options: Vec<String>,
+    /// The class that runs a node.
+    pub main_class: &'static str,
     /// Additional class path entries.
     pub plugins: Vec<PathBuf>,
     /// [`KafkaCluster::create_topic`] sets these configs, unless the test chooses other values.
@@ -105,6 +107,7 @@ impl ClusterOptions {
             application_listener: false,
             heap_mib: 320,
             java_options: Vec::new(),
+            main_class: "kafka.Kafka",
             plugins: Vec::new(),
             topic_overrides: &[],
         }
@@ -473,6 +476,14 @@ impl KafkaCluster {
         self.options
             .server_properties
             .push((key.into(), value.into()));
+        self.start_again(id);
+        self.wait_ready().await;
+    }
+
+    /// Restarts a node with another main class, which must be among the `plugins`.
+    pub async fn restart_as(&mut self, id: i32, main_class: &'static str) {
+        self.stop(id).await;
+        self.options.main_class = main_class;
         self.start_again(id);
         self.wait_ready().await;
     }
@@ -1052,7 +1063,7 @@ impl KafkaCluster {
             );
             ("org.apache.zookeeper.server.quorum.QuorumPeerMain", text)
         } else {
-            ("kafka.Kafka", self.server_properties(id, node))
+            (self.options.main_class, self.server_properties(id, node))
         };
         std::fs::write(&properties, text).unwrap();
         let heap_mib = self.options.heap_mib;

@@ -116,6 +116,25 @@ impl Installation {
     }
 }
 
+/// Compiles a class in a folder of `tests/kafka` against Kafka's jars, and returns the directory for
+/// the class path. Debian's Java runtime has the compiler as a module.
+pub fn compile(folder: &str, class: &str) -> PathBuf {
+    let classes = Path::new(env!("CARGO_TARGET_TMPDIR")).join(folder);
+    let source = scripts().join(folder).join(format!("{class}.java"));
+
+    let mut javac = Command::new("java");
+    javac.args([
+        "-m",
+        "jdk.compiler/com.sun.tools.javac.Main",
+        "-proc:none",
+        "-cp",
+    ]);
+    javac.arg(Installation::prepare(&default_version()).class_path());
+    javac.arg("-d").arg(&classes).arg(source);
+    assert!(javac.status().unwrap().success());
+    classes
+}
+
 /// A random id in Kafka's format: 16 bytes in URL-safe base64 without padding, not starting with a
 /// dash (`org.apache.kafka.common.Uuid`).
 pub fn random_uuid() -> String {

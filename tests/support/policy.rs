@@ -1,30 +1,13 @@
 //! Configures test brokers with the create-topic and alter-config policy in `tests/kafka/policy`,
 //! which restricts the configs and replica counts that a tenant may use.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use super::kafka::ClusterOptions;
-use super::nodes::{Installation, default_version};
+use super::nodes::compile;
 
-/// The directory with the compiled class. Debian's Java runtime has the compiler as a module.
-static CLASSES: LazyLock<PathBuf> = LazyLock::new(|| {
-    let classes = Path::new(env!("CARGO_TARGET_TMPDIR")).join("policy");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka/policy/TenantPolicy.java");
-
-    let mut javac = Command::new("java");
-    javac.args([
-        "-m",
-        "jdk.compiler/com.sun.tools.javac.Main",
-        "-proc:none",
-        "-cp",
-    ]);
-    javac.arg(Installation::prepare(&default_version()).class_path());
-    javac.arg("-d").arg(&classes).arg(source);
-    assert!(javac.status().unwrap().success());
-    classes
-});
+static CLASSES: LazyLock<PathBuf> = LazyLock::new(|| compile("policy", "TenantPolicy"));
 
 /// Tenants may set only these `configs`. `caps` limit some of them, and `replicas`.
 pub fn with_policy(

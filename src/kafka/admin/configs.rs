@@ -351,4 +351,28 @@ mod tests {
             assert_eq!(own.get(KEPT).map(|value| &**value), copied, "{policy}");
         }
     }
+
+    #[test]
+    fn a_source_without_a_limit_for_decompressed_records_lifts_that_of_the_destination() {
+        let (key, unlimited) = DECOMPRESSED_LIMIT;
+        let configs = |limit: Option<&str>| {
+            let entry = |limit: &str| (key.into(), ConfigEntry::inherited(limit.into()));
+            Configs::from_iter(limit.map(entry))
+        };
+
+        for (source, destination, copied) in [
+            (None, Some("1000"), Some(unlimited)),
+            (Some("2000"), Some("1000"), Some("2000")),
+            (None, Some(unlimited), None),
+            (Some(unlimited), None, None),
+        ] {
+            let mut defaults = configs(destination);
+            for entry in defaults.values_mut() {
+                entry.default = entry.value.clone();
+            }
+
+            let own = topic_configs(&to_be_copied(&configs(source), &defaults)).own;
+            assert_eq!(own.get(key).map(|value| &**value), copied, "{source:?}");
+        }
+    }
 }

@@ -192,6 +192,7 @@ impl Kafka {
     }
 
     async fn serve(self, node: i32, mut stream: DuplexStream) {
+        let _open = std::sync::Arc::clone(&self.state().connections);
         let happens = |percent: f64| percent > 0.0 && random::<f64>() * 100.0 < percent;
         while let Some(frame) = read_frame(&mut stream).await {
             digest::add_request(self.state().port_of(node), &frame);

@@ -122,6 +122,14 @@ pub(crate) struct State {
     pub(crate) has_lost_epochs: bool,
     /// The metadata has no topic IDs, as with an `inter.broker.protocol.version` below 2.8.
     pub(crate) has_no_topic_ids: bool,
+    /// The brokers that count `__mirror_state` among their internal topics, as Kafka 4.5 does.
+    pub(crate) upgraded: BTreeSet<i32>,
+    /// The `metadata.version` is one level above that of Kafka 4.4.
+    pub(crate) has_next_metadata_version: bool,
+    /// The brokers whose log directories are cordoned.
+    pub(crate) cordoned: BTreeSet<i32>,
+    /// The task of each open connection has a clone.
+    pub(crate) connections: Arc<()>,
     /// Topics that truemirror may not create.
     pub(crate) create_denied: BTreeSet<Arc<str>>,
     pub(crate) has_authorizer: bool,
@@ -156,6 +164,10 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn now_ms(&self) -> i64 {
         truemirror_host::wall_clock_ms() - self.clock_behind_ms
+    }
+
+    fn is_internal(&self, broker: i32, topic: &str) -> bool {
+        topic == "__mirror_state" && self.upgraded.contains(&broker)
     }
 
     fn supported(&self, mut api: ApiVersion) -> ApiVersion {
@@ -321,7 +333,8 @@ macro_rules! requests {
                     $(versions_of::<$change>(),)*
                     $(versions_of::<$wait>(),)*
                 ];
-                ApiVersionsResponse::default().with_api_keys(offered.map(|api| self.supported(api)).into()).with_finalized_features(vec![FinalizedFeatureKey::default().with_name("metadata.version".into()).with_max_version_level(METADATA_VERSION).with_min_version_level(METADATA_VERSION)])
+                let level = METADATA_VERSION + i16::from(self.has_next_metadata_version);
+                ApiVersionsResponse::default().with_api_keys(offered.map(|api| self.supported(api)).into()).with_finalized_features(vec![FinalizedFeatureKey::default().with_name("metadata.version".into()).with_max_version_level(level).with_min_version_level(level)])
             }
         }
 
@@ -365,14 +378,12 @@ macro_rules! requests {
 requests! {
     reads {
         ApiVersionsRequest => api_versions,
-        admin::MetadataRequest => metadata,
         admin::DescribeClusterRequest => describe_cluster,
         admin::DescribeConfigsRequest => describe_configs,
         admin::ListConfigResourcesRequest => list_config_resources,
         admin::DescribeAclsRequest => describe_acls,
         admin::DescribeClientQuotasRequest => describe_quotas,
         admin::DescribeUserScramCredentialsRequest => describe_scram_users,
-        admin::DescribeLogDirsRequest => describe_log_dirs,
         admin::DescribeGroupsRequest => describe_groups,
         admin::OffsetFetchRequest => offset_fetch,
         admin::ListTransactionsRequest => list_transactions,
@@ -383,6 +394,8 @@ requests! {
         admin::ListPartitionReassignmentsRequest => list_reassignments,
     }
     reads_at {
+        admin::MetadataRequest => metadata,
+        admin::DescribeLogDirsRequest => describe_log_dirs,
         admin::ListGroupsRequest => list_groups,
         list_offsets::ListOffsetsRequest => list_offsets,
         admin::OffsetForLeaderEpochRequest => offset_for_leader_epoch,

@@ -183,7 +183,7 @@ impl Partition {
 
     /// Starts a reassignment. Replicas that are being removed stay at the end of the list until it
     /// completes.
-    pub(super) fn reassign(&mut self, target: Vec<i32>) {
+    pub(crate) fn reassign(&mut self, target: Vec<i32>) {
         let before = std::mem::replace(&mut self.replicas, target.clone());
         self.replicas
             .extend(before.iter().filter(|id| !target.contains(id)));

@@ -312,6 +312,9 @@ impl State {
         if self.denies_write(topic, TRUEMIRROR) || chance(self.faults.denied_batches) {
             return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         }
+        if self.is_internal(broker, topic) {
+            return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
+        }
         if self.has_applications && topic.starts_with('t') && !is_rescue_topic(topic) {
             self.copied_into_use = Some(topic.into());
         }

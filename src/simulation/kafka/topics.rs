@@ -134,7 +134,7 @@ impl State {
         }
     }
 
-    pub(super) fn metadata(&mut self, request: MetadataRequest) -> MetadataResponse {
+    pub(super) fn metadata(&mut self, broker: i32, request: MetadataRequest) -> MetadataResponse {
         let names: Vec<TopicName> = match request.topics {
             Some(topics) => topics.into_iter().filter_map(|topic| topic.name).collect(),
             None => {
@@ -162,7 +162,9 @@ impl State {
             } else {
                 i32::MIN
             };
-            let shown = shown.with_topic_authorized_operations(operations);
+            let shown = shown
+                .with_topic_authorized_operations(operations)
+                .with_is_internal(self.is_internal(broker, &name));
             let Some(topic) = self.topics.get(name.as_str()) else {
                 return shown.with_error_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
             };
@@ -346,6 +348,7 @@ impl State {
 
     pub(super) fn describe_log_dirs(
         &mut self,
+        broker: i32,
         request: DescribeLogDirsRequest,
     ) -> DescribeLogDirsResponse {
         let mut topics = Vec::new();
@@ -363,7 +366,9 @@ impl State {
             topics.push(topic.with_name(requested.topic));
         }
 
-        let directory = DescribeLogDirsResult::default().with_topics(topics);
+        let directory = DescribeLogDirsResult::default()
+            .with_topics(topics)
+            .with_is_cordoned(self.cordoned.contains(&broker));
         DescribeLogDirsResponse::default().with_results(vec![directory])
     }
 

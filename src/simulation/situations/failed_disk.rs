@@ -156,6 +156,28 @@ fn describe_names_the_failed_replica_while_the_replicas_cannot_be_reordered() {
     });
 }
 
+#[test]
+fn describe_names_a_pending_reassignment_that_keeps_the_replicas_from_being_reordered() {
+    play_with_brokers(2, async |stage| {
+        start_mirror(stage, "").await;
+        fail_disk_of_follower(stage);
+        produce(&stage.east, TOPIC, 5);
+
+        // No broker 9 runs, so this reassignment never completes.
+        let target = [replicas(stage), vec![9]].concat();
+        sleep(Duration::from_secs(1)).await;
+        stage.west.change(|state| {
+            let partition = state.partition(TOPIC, 0).unwrap();
+            partition.reassign(target.clone());
+        });
+        stage.settle().await;
+
+        let pending = "a reassignment is pending";
+        stage.expect(INTO_WEST, "describe --json", 0, pending).await;
+        assert_eq!(replicas(stage), target);
+    });
+}
+
 fn replicas(stage: &Stage) -> Vec<i32> {
     let mut state = stage.west.state();
     state.partition(TOPIC, 0).unwrap().replicas.clone()

@@ -33,6 +33,7 @@ mod masks;
 mod migration;
 mod misplaced;
 mod moved_configs;
+mod next_kafka;
 mod privacy;
 mod quiet_partitions;
 mod readiness;

@@ -1,13 +1,14 @@
 //! Scenario tests for the fetch sessions of a mirror with many quiet partitions.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::play;
 use super::stage::{Stage, expire, log_of, produce};
-use super::table::{EAST, WEST, configure_pair};
-use crate::kafka::Configs;
+use super::table::{EAST, WEST, configure_pair, start_mirror};
+use super::{play, play_with_brokers};
+use crate::kafka::{Configs, State};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -104,5 +105,20 @@ fn a_switch_trims_a_quiet_partition_to_its_current_log_start_offset() {
             )
             .await;
         assert_eq!(log_of(&stage.west, "wide").start(), 7);
+    });
+}
+
+#[test]
+fn leader_moves_on_the_destination_leave_no_connections_to_the_source_behind() {
+    play_with_brokers(2, async |stage| {
+        start_mirror(stage, "").await;
+
+        let mut counts = Vec::new();
+        for _ in 0..6 {
+            stage.west.change(State::elect_others);
+            sleep(60 * SECOND).await;
+            counts.push(Arc::strong_count(&stage.east.state().connections));
+        }
+        assert_eq!(counts[5], counts[1], "{counts:?}");
     });
 }

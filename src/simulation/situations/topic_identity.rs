@@ -1,8 +1,12 @@
 //! Scenario tests for source topics that are not what the metadata suggests: a topic that was
 //! recreated on a cluster without topic IDs, and one that is missing for a while but not deleted.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
+
 use super::play;
-use super::stage::{Stage, expire, log_of, produce};
+use super::stage::{Stage, expire, log_of, produce, produce_to};
 use super::table::{EAST, INTO_WEST, WEST, return_east_without_west, start_mirror, start_pair};
 use crate::kafka::Configs;
 
@@ -114,9 +118,56 @@ fn logs_that_cannot_be_compared_are_not_reported_as_ready() {
         start_mirror(stage, "").await;
 
         stage.east.state().faults.empty_fetches = 100;
+        produce(&stage.east, TOPIC, 1);
         stage
             .expect(INTO_WEST, "status", 1, "the oldest records of")
             .await;
+    });
+}
+
+#[test]
+fn status_reads_no_records_of_topics_that_have_not_changed() {
+    play(async |stage| {
+        stage.east.state().has_no_topic_ids = true;
+        start_mirror(stage, "").await;
+
+        stage.east.state().faults.empty_fetches = 100;
+        stage.operate(INTO_WEST, "status").await;
+    });
+}
+
+#[test]
+fn a_new_topic_with_the_offsets_of_the_old_one_is_found_in_the_background() {
+    play(async |stage| {
+        stage.east.state().has_no_topic_ids = true;
+        start_mirror(stage, "").await;
+
+        recreate(stage, &[40]);
+        stage.settle().await;
+        stage.expect(INTO_WEST, "status", 1, RECREATED).await;
+    });
+}
+
+#[test]
+fn a_partition_that_was_empty_does_not_vouch_for_its_topic() {
+    play(async |stage| {
+        let east = stage.east.clone();
+        let fill_orders = |records: [i64; 2]| {
+            east.change(|state| {
+                state.delete_topic("orders");
+                state.create_topic("orders", 2, Configs::new());
+            });
+            for (partition, count) in (0..).zip(records).filter(|(_, count)| *count > 0) {
+                produce_to(&east, "orders", partition, count);
+            }
+        };
+        stage.east.state().has_no_topic_ids = true;
+        fill_orders([0, 10]);
+        start_mirror(stage, "").await;
+
+        fill_orders([5, 10]);
+        sleep(Duration::from_secs(1)).await;
+        stage.expect(INTO_WEST, "status", 1, RECREATED).await;
     });
 }
 

@@ -87,7 +87,7 @@ const fn resource_in_words(resource: Resource) -> &'static str {
     match resource {
         Resource::Topics => "mirrored topics",
         Resource::Originals => "the topics of `include`, without the prefix",
-        Resource::StateTopic => "state topic (`__mirror_state`)",
+        Resource::StateTopic => "state topic (`__mirror_state` and `__truemirror_state`)",
         Resource::RescueTopics => "topics `__truemirror_rescue.*`",
         Resource::ReplayJournal => "topic `__truemirror_replays`",
         Resource::DrillTopics => "topics `truemirror-drill-*`",

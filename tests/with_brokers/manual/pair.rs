@@ -274,15 +274,8 @@ async fn recover_a_failed_partition(
     arrives(&east.kafka, &west.kafka, &[CANARY]).await;
 }
 
-async fn move_the_state_topic(SecuredPair { west, terminal, .. }: &SecuredPair) {
+async fn move_the_state_topic(SecuredPair { terminal, .. }: &SecuredPair) {
     let mut page = Page::read("docs/runbook/state-topic.md");
-
-    let mut rules = Vec::from_iter(all(&west.kafka).await);
-    rules.retain(|(_, resource, ..)| resource == "__mirror_state");
-    for (_, resource, ..) in &mut rules {
-        "__truemirror_state".clone_into(resource);
-    }
-    create(&west.kafka, &rules).await;
 
     terminal.run(&page.step("move-states")).await;
     page.finish();

@@ -3,6 +3,8 @@
 
 pub(crate) mod commands;
 pub(crate) mod fixtures;
+mod kip_client;
+mod next_kafka;
 pub(crate) mod recovery;
 mod remedies;
 mod rollback;
