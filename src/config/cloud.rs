@@ -60,24 +60,15 @@ fn read_aws(section: &Section<'_>) -> AwsLogin {
         Some(value.text)
     };
 
+    let region = |key| checked(key, AwsLogin::is_region, "a region, such as \"eu-west-1\"");
+    let unchecked = |key| section.optional_text(key).map(|value| value.text);
+
     AwsLogin {
-        region: checked(
-            "aws_region",
-            AwsLogin::is_region,
-            "a region, such as \"eu-west-1\"",
-        ),
-        profile: section.optional_text("aws_profile").map(|text| text.text),
-        role_session_name: section
-            .optional_text("aws_role_session_name")
-            .map(|text| text.text),
-        role_external_id: section
-            .optional_text("aws_role_external_id")
-            .map(|text| text.text),
-        sts_region: checked(
-            "aws_sts_region",
-            AwsLogin::is_region,
-            "a region, such as \"eu-west-1\"",
-        ),
+        region: region("aws_region"),
+        profile: unchecked("aws_profile"),
+        role_session_name: unchecked("aws_role_session_name"),
+        role_external_id: unchecked("aws_role_external_id"),
+        sts_region: region("aws_sts_region"),
         role_arn: checked(
             "aws_role_arn",
             |text: &str| text.starts_with("arn:") && text.contains(":role/"),
