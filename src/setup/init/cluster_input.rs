@@ -3,16 +3,15 @@
 //! changes nothing on the cluster.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_config::{Security, properties_file_warning};
 use truemirror_domain::address::{Address, BadAddress};
 use truemirror_kafka::admin::acls::{AclSupport, acl_support};
 use truemirror_kafka::admin::tiering::TieredStorage;
-use truemirror_kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Metadata, Topics};
+use truemirror_kafka::cluster::{Cluster, ClusterError, ClusterOptions, Lane, Topics};
 use truemirror_kafka::network::dial::Secured;
-use truemirror_takeover::probes::{Support, probe_brokers};
+use truemirror_takeover::probes::probe_brokers;
 
 use super::arguments::Servers;
 use super::draft::Detected;
@@ -60,21 +59,8 @@ pub(super) async fn detect(
     let mut negotiation = Negotiation::new(name.brokers(), keys, previous_keys);
     loop {
         let security = negotiation.security()?;
-        let error = match probe(name, &servers, &security).await? {
-            Ok(probe) => {
-                let detected = Detected {
-                    name: name.clone(),
-                    servers,
-                    keys: negotiation.keys,
-                    metadata: probe.metadata,
-                    protocol: security.protocol(),
-                    principal: security.principal(),
-                    acl_support: probe.acl_support,
-                    has_iam: probe.has_iam,
-                    has_tiered_storage: probe.has_tiered_storage,
-                    takeover_support: probe.takeover_support,
-                    takeover: None,
-                };
+        let error = match probe(name, &servers, &negotiation.keys, &security).await? {
+            Ok(detected) => {
                 print(&format!("{}: {}\n", name.word(), detected.summary()))?;
                 return Ok(detected);
             }
@@ -92,36 +78,34 @@ pub(super) async fn detect(
     }
 }
 
-/// What a successful connection reveals about a cluster.
-struct Probe {
-    metadata: Arc<Metadata>,
-    acl_support: AclSupport,
-    has_iam: bool,
-    has_tiered_storage: bool,
-    takeover_support: Support,
-}
-
 /// Reads the cluster's brokers and topics, and finds out whether an authorizer may hide topics. The
 /// inner error is a failed connection, which other security settings may fix. The outer error is an
 /// invalid address.
 async fn probe(
     name: &ClusterName,
     servers: &[Address],
+    keys: &Keys,
     security: &Security,
-) -> Result<Result<Probe, ClusterError>, BadAddress> {
-    let servers = servers.iter().map(Address::to_string).collect();
+) -> Result<Result<Detected, ClusterError>, BadAddress> {
+    let addresses = servers.iter().map(Address::to_string).collect();
     let cluster = Cluster::new(ClusterOptions {
         secured: Secured::for_command(security, &name.word(), REQUEST_TIMEOUT),
-        ..ClusterOptions::new(name.side, servers)
+        ..ClusterOptions::new(name.side, addresses)
     })?;
 
     let answer = match cluster.refresh(Topics::All).await {
-        Ok(metadata) => Ok(Probe {
+        Ok(metadata) => Ok(Detected {
+            name: name.clone(),
+            servers: servers.to_vec(),
+            keys: keys.clone(),
             metadata,
+            protocol: security.protocol(),
+            principal: security.principal(),
             acl_support: probe_acls(&cluster).await,
             has_iam: cluster.tools().has_iam(),
             has_tiered_storage: TieredStorage::of(&cluster).is_enabled().await == Some(true),
             takeover_support: probe_brokers(&cluster, REQUEST_TIMEOUT).await,
+            takeover: None,
         }),
         Err(error) => Err(error),
     };

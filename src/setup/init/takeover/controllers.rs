@@ -22,11 +22,6 @@ use crate::init::{InitError, print};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) struct Controllers {
-    pub(super) addresses: Vec<Address>,
-    pub(super) keys: Keys,
-}
-
 /// Tests the `given` controllers, or asks for some. `None` if the operator names none.
 pub(super) async fn choose(
     cluster: &Detected,
@@ -34,7 +29,7 @@ pub(super) async fn choose(
     given_keys: &Keys,
     prompt: Option<&Prompt>,
     files: &mut Files,
-) -> Result<Option<Controllers>, InitError> {
+) -> Result<Option<(Vec<Address>, Keys)>, InitError> {
     let name = &cluster.name;
     let flag = format!("{}-controllers", flag(name.side));
     let question = format!("Controllers of {name} (host:port, comma-separated)");
@@ -74,8 +69,7 @@ pub(super) async fn choose(
             }
         }
 
-        let keys = negotiation.keys;
-        return Ok(Some(Controllers { addresses, keys }));
+        return Ok(Some((addresses, negotiation.keys)));
     }
 }
 

@@ -62,8 +62,7 @@ pub(super) async fn choose(
     let Some(controllers) = chosen else {
         return Ok(None);
     };
-    keys.controllers = controllers.addresses;
-    keys.security = controllers.keys;
+    (keys.controllers, keys.security) = controllers;
 
     match prompt {
         Some(prompt) => port::ask(cluster, keys, prompt, files).await,
