@@ -28,15 +28,6 @@ pub(super) enum ReadEnd {
     Rejected(#[from] ConnectionError),
 }
 
-/// What the buffer holds.
-enum Buffered {
-    Frame(Bytes),
-    /// The frame lacks at least `missing` bytes.
-    Incomplete {
-        missing: usize,
-    },
-}
-
 /// Reads the frames of one peer.
 #[derive(Debug)]
 pub(super) struct FrameReader<R> {
@@ -83,10 +74,15 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Nothing is lost if this is dropped: what has come stays in the buffer.
     pub(super) async fn next(&mut self) -> Result<Bytes, ReadEnd> {
         loop {
-            let missing = match self.take_frame()? {
-                Buffered::Frame(frame) => return Ok(frame),
-                Buffered::Incomplete { missing } => missing,
-            };
+            let length = self.announced_length()?;
+            let needed = length.saturating_add(LENGTH_BYTES);
+            let missing = needed.saturating_sub(self.buffer.len());
+            if missing == 0 {
+                self.buffer.advance(LENGTH_BYTES);
+                let frame = self.buffer.split_to(length).freeze();
+                self.begun = (!self.buffer.is_empty()).then(Instant::now);
+                return Ok(frame);
+            }
 
             self.buffer
                 .reserve(missing.clamp(MIN_RESERVED_BYTES, MAX_RESERVED_BYTES));
@@ -97,26 +93,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Takes a frame from the buffer, if all of it has arrived.
-    fn take_frame(&mut self) -> Result<Buffered, ConnectionError> {
+    /// The length of the next frame. It is 0 until the length field has arrived.
+    fn announced_length(&self) -> Result<usize, ConnectionError> {
         let Some(prefix) = self.buffer.first_chunk::<LENGTH_BYTES>() else {
-            let missing = LENGTH_BYTES.saturating_sub(self.buffer.len());
-            return Ok(Buffered::Incomplete { missing });
+            return Ok(0);
         };
-
-        let length = checked_length(*prefix, self.max_frame_bytes)
-            .map_err(|error| ConnectionError::from_length_error(*prefix, error))?;
-        let missing = length
-            .saturating_add(LENGTH_BYTES)
-            .saturating_sub(self.buffer.len());
-        if missing > 0 {
-            return Ok(Buffered::Incomplete { missing });
-        }
-
-        self.buffer.advance(LENGTH_BYTES);
-        let frame = self.buffer.split_to(length).freeze();
-        self.begun = (!self.buffer.is_empty()).then(Instant::now);
-        Ok(Buffered::Frame(frame))
+        checked_length(*prefix, self.max_frame_bytes)
+            .map_err(|error| ConnectionError::from_length_error(*prefix, error))
     }
 
     /// The rest of the stream.
