@@ -35,6 +35,7 @@ use crate::connections::{listener_security, new_cluster, secured};
 use crate::error::AppError;
 use crate::mirror_tasks::ProcessParts;
 use crate::mirrors::Mirrors;
+use crate::other_processes::OtherProcesses;
 use crate::probes::Probes;
 use crate::role_log::log_roles;
 
@@ -80,10 +81,13 @@ impl Daemon {
         let (coordinators, states, cluster) =
             startup.coordinators(&identity, &group, clusters_differ.clone())?;
 
-        let inspections = Arc::new(Peers::new(startup.to_peers.clone()));
+        let other_processes = OtherProcesses {
+            own_id: Arc::clone(&identity.sidecar_id),
+            group: group.clone(),
+            peers: Arc::new(Peers::new(startup.to_peers.clone())),
+        };
         let process = ProcessParts {
-            sidecar_id: Arc::clone(&identity.sidecar_id),
-            inspections: Arc::clone(&inspections),
+            others: other_processes.clone(),
             metrics: metrics.clone(),
             to_destination: startup.to_destination.clone(),
             states: states.clone(),
@@ -117,8 +121,6 @@ impl Daemon {
         let (configs, reloaded) = mpsc::channel(1);
         startup.parts.spawn(mirrors.run(reloaded));
 
-        let started_ms = wall_clock_ms();
-        let started_at_seconds = u64::try_from(started_ms / 1_000).ok();
         let (state_error_sender, state_error) = watch::channel(None);
         let view = View {
             mirrors: views,
@@ -127,12 +129,12 @@ impl Daemon {
             states,
             state_error,
             state_partitions: config.state.partitions,
-            started_ms,
-            inspections,
+            started_ms: wall_clock_ms(),
+            other_processes,
             failed_queries: Arc::default(),
         };
         startup.start_watches(&view, cluster, state_error_sender);
-        let status = view.status_source(started_at_seconds, config);
+        let status = view.status_source(config);
         startup.start_listener(listener, &view, Arc::clone(&status))?;
 
         Ok(Self {

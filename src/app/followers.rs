@@ -61,7 +61,7 @@ impl Followers {
 
         let mut site = self.own_polls();
         // A follower that polls only an unreachable process would not learn of a failover.
-        for response in responses.into_iter().flatten() {
+        for response in responses {
             site.polls.extend(response.into_polls().polls);
         }
         site

@@ -32,14 +32,13 @@ use truemirror_host::wall_clock_ms;
 use truemirror_kafka::cluster::contact::Contact;
 use truemirror_kafka::membership::GroupHandle;
 use truemirror_kafka::network::dial::Secured;
-use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 use truemirror_mirror::MirrorParts;
 use truemirror_mirror::observer::{Observer, ObserverRequests};
 use truemirror_mirror::status::cluster_status;
 use truemirror_readiness::Inspector;
 use truemirror_removal::Settings;
-use truemirror_server::ConfiguredMirror;
+use truemirror_server::{ConfiguredMirror, RunningMirror};
 use truemirror_sync::access::fences::{self, StandbyFences};
 use truemirror_sync::access::{acls, quotas};
 use truemirror_sync::configs::{ConfigSync, bulk_fill};
@@ -60,9 +59,7 @@ use crate::view::MirrorView;
 
 /// The process-wide components that all mirrors share.
 pub(super) struct ProcessParts {
-    pub(super) sidecar_id: Arc<str>,
-    /// Connections for querying other truemirror processes.
-    pub(super) inspections: Arc<Peers>,
+    pub(super) others: OtherProcesses,
     pub(super) metrics: Metrics,
     pub(super) to_destination: Secured,
     pub(super) states: Handle,
@@ -282,7 +279,7 @@ impl MirrorBuilder<'_> {
             selector,
             on_divergence: mirror.policy.on_divergence,
         };
-        let write_fence = WriteFence::new(context.clone());
+
         let inspector = Inspector::new(
             config,
             mirror,
@@ -308,7 +305,7 @@ impl MirrorBuilder<'_> {
             configs: configs.clone(),
             groups: mirror.groups.sync.then_some(switch_rounds),
             group_filter: mirror.groups.filter.clone(),
-            fence: write_fence.clone(),
+            fence: WriteFence::new(context.clone()),
             epochs: EpochRaiser::new(context.clone()),
             inspector: Arc::clone(&inspector),
             preparations: Preparations::default(),
@@ -325,11 +322,7 @@ impl MirrorBuilder<'_> {
             self.copied_groups(),
             mirror.fetch.max_wait,
         );
-        let others = OtherProcesses {
-            own_id: Arc::clone(&self.process.sidecar_id),
-            group: self.process.group.clone(),
-            peers: Arc::clone(&self.process.inspections),
-        };
+        let others = self.process.others.clone();
 
         MirrorView {
             followers: Followers::new(Arc::clone(&context.mirror), others.clone()),
@@ -345,12 +338,15 @@ impl MirrorBuilder<'_> {
                 filter: mirror.topics.filter.clone(),
                 source_bootstrap: self.source_servers().join(",").into(),
             },
-            forecaster,
-            lister,
-            configs,
-            write_fence,
-            previews,
-            switcher,
+            running: Arc::new(RunningMirror {
+                forecaster,
+                lister,
+                configs,
+                previews,
+                switcher,
+                inspector: Arc::clone(&inspector),
+                keeps_names: mirror.topics.filter.prefix.is_empty(),
+            }),
             inspector,
         }
     }
@@ -362,7 +358,8 @@ impl MirrorBuilder<'_> {
         fences: Arc<StandbyFences>,
     ) -> Vec<BoxFuture<'static, ()>> {
         let mirror = self.mirror;
-        let context = &view.configs.context;
+        let context = &view.context;
+        let switcher = &view.running.switcher;
         let mut jobs = Vec::new();
 
         if let Some(filter) = self.copied_groups() {
@@ -397,23 +394,23 @@ impl MirrorBuilder<'_> {
 
         jobs.extend([
             results::run(context.clone(), Arc::new(observe)),
-            view.configs.clone().run(),
+            switcher.configs.clone().run(),
             bulk_fill::run(context.clone()),
-            view.switcher.clone().run(),
-            view.switcher.clone().prepare_on_request(),
-            view.switcher.clone().watch_final_configs(),
-            view.switcher.epochs.clone().run(),
+            switcher.clone().run(),
+            switcher.clone().prepare_on_request(),
+            switcher.clone().watch_final_configs(),
+            switcher.epochs.clone().run(),
             finishing::run(context.clone()),
             // The job runs even if no setting asks for a fence, to remove the ACLs that an earlier
             // configuration has created.
             fences::run(Arc::clone(&fences)),
             acls::run(context.clone(), mirror.acls.filter.clone(), fences),
-            view.write_fence.clone().run(),
-            source_watch::run(context.clone(), view.lister.selector.clone()),
+            switcher.fence.clone().run(),
+            source_watch::run(context.clone(), switcher.lister.selector.clone()),
         ]);
 
         if mirror.topics.start != Start::Earliest {
-            let selector = view.lister.selector.clone();
+            let selector = switcher.lister.selector.clone();
             jobs.push(late_starts::run(
                 context.clone(),
                 selector,
@@ -499,11 +496,6 @@ impl MirrorBuilder<'_> {
 }
 
 impl MirrorTasks {
-    /// Returns the token that ends all tasks of the mirror when it is cancelled.
-    pub(super) fn stop_token(&self) -> CancellationToken {
-        self.context.stop.clone()
-    }
-
     /// Runs until all tasks have ended, and returns the first error. When one task ends, the others
     /// stop.
     pub(super) async fn run(self) -> Result<(), AppError> {

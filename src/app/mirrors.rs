@@ -41,7 +41,6 @@ pub(super) struct Mirrors {
 }
 
 struct Running {
-    stop: CancellationToken,
     view: MirrorView,
     origin: StartTrigger,
 }
@@ -225,7 +224,7 @@ impl Mirrors {
         let mut ending = Vec::new();
         for name in names {
             if let Some(running) = self.running.remove(name) {
-                running.stop.cancel();
+                running.view.context.stop.cancel();
                 ending.push(name);
             }
         }
@@ -292,11 +291,7 @@ impl Mirrors {
         };
         let (view, tasks) = builder.build()?;
 
-        let running = Running {
-            stop: tasks.stop_token(),
-            view,
-            origin,
-        };
+        let running = Running { view, origin };
         let name = mirror.name.clone();
         self.tasks.spawn(async move { (name, tasks.run().await) });
         self.running.insert(mirror.name.clone(), running);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use truemirror_kafka::membership::GroupHandle;
-use truemirror_kafka::network::peer::{PeerError, Peers};
+use truemirror_kafka::membership::{GroupHandle, Identity};
+use truemirror_kafka::network::peer::Peers;
 use truemirror_wire::mirror_rpc::MirrorRequest;
 
 /// If a process takes longer to respond, it is left out.
@@ -22,23 +22,26 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct OtherProcesses {
     pub(super) own_id: Arc<str>,
     pub(super) group: GroupHandle,
+    /// Connections for querying them.
     pub(super) peers: Arc<Peers>,
 }
 
 impl OtherProcesses {
-    /// Sends the request to all of them, and returns the outcomes that arrive in time.
-    pub(super) async fn ask<R: MirrorRequest>(
-        &self,
-        request: &R,
-    ) -> Vec<Result<R::Response, PeerError>> {
-        let members = self.group.membership().borrow().members.clone();
+    pub(super) fn members(&self) -> Vec<Identity> {
+        let mut members = self.group.membership().borrow().members.clone();
+        members.retain(|member| member.sidecar_id != self.own_id);
+        members
+    }
+
+    /// Sends the request to all of them, and returns the responses that arrive in time.
+    pub(super) async fn ask<R: MirrorRequest>(&self, request: &R) -> Vec<R::Response> {
+        let members = self.members();
         let mut calls = Vec::new();
         for member in &members {
-            if member.sidecar_id != self.own_id {
-                let call = self.peers.call(&member.advertised, request, CALL_TIMEOUT);
-                calls.push(timeout(PEER_TIMEOUT, call));
-            }
+            let call = self.peers.call(&member.advertised, request, CALL_TIMEOUT);
+            calls.push(timeout(PEER_TIMEOUT, call));
         }
-        join_all(calls).await.into_iter().flatten().collect()
+        let in_time = join_all(calls).await.into_iter().flatten();
+        in_time.flatten().collect()
     }
 }

@@ -40,9 +40,8 @@ impl View {
         let limit = timeout_of(&request) + SHORT_TIMEOUT;
 
         // The call gets a longer timeout, because a timeout would close the shared connection.
-        let call = self
-            .inspections
-            .call(address, &request, 3 * LONGEST_TIMEOUT);
+        let peers = &self.other_processes.peers;
+        let call = peers.call(address, &request, 3 * LONGEST_TIMEOUT);
         let response = timeout(limit, call).await.ok()?.ok()?;
         serde_json::from_slice(&response.report).ok()
     }

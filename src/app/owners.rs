@@ -29,7 +29,7 @@ impl Owners {
         let (mut observations, responses) =
             tokio::join!(self.observer.observe(), self.others.ask(&request));
 
-        for response in responses.into_iter().flatten() {
+        for response in responses {
             observations.extend(response.into_observations());
         }
         observations

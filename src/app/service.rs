@@ -38,17 +38,8 @@ impl Process for View {
         views.iter().map(|view| view.configured.clone()).collect()
     }
 
-    fn running_mirror(&self, mirror: &str) -> Option<RunningMirror> {
-        let view = self.mirror(mirror)?;
-        Some(RunningMirror {
-            forecaster: view.forecaster,
-            lister: view.lister,
-            configs: view.configs,
-            previews: view.previews,
-            switcher: view.switcher,
-            keeps_names: view.configured.filter.prefix.is_empty(),
-            inspector: view.inspector,
-        })
+    fn running_mirror(&self, mirror: &str) -> Option<Arc<RunningMirror>> {
+        Some(self.mirror(mirror)?.running)
     }
 
     fn members(&self) -> Vec<MirrorMember> {

@@ -19,11 +19,6 @@ use truemirror_domain::status::{
 };
 
 use truemirror_domain::types::BrokerId;
-use truemirror_failover::forecast::Forecaster;
-use truemirror_failover::listing::Lister;
-use truemirror_failover::removals::Previews;
-use truemirror_failover::switch::Switcher;
-use truemirror_failover::write_fence::WriteFence;
 use truemirror_http as http;
 
 use truemirror_kafka::cluster::contact::ContactView;
@@ -33,12 +28,12 @@ use truemirror_kafka::network::peer::Peers;
 use truemirror_metrics::Metrics;
 use truemirror_mirror::status::cluster_status;
 use truemirror_readiness::Inspector;
-use truemirror_server::ConfiguredMirror;
-use truemirror_sync::configs::ConfigSync;
+use truemirror_server::{ConfiguredMirror, RunningMirror};
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_wire::mirror_rpc::DescribeClusterMirrorsRequest;
 
 use crate::followers::Followers;
+use crate::other_processes::OtherProcesses;
 use crate::owners::Owners;
 
 /// The timeout for connecting to another process, and for its response. The status page is blocked
@@ -52,12 +47,7 @@ pub(super) struct MirrorView {
     pub(super) status: watch::Receiver<Arc<MirrorStatus>>,
     pub(super) configured: ConfiguredMirror,
 
-    pub(super) forecaster: Forecaster,
-    pub(super) lister: Lister,
-    pub(super) configs: ConfigSync,
-    pub(super) write_fence: WriteFence,
-    pub(super) previews: Previews,
-    pub(super) switcher: Switcher,
+    pub(super) running: Arc<RunningMirror>,
     pub(super) inspector: Arc<Inspector>,
     pub(super) owners: Owners,
     pub(super) followers: Followers,
@@ -77,6 +67,10 @@ impl MirrorView {
             "the source of mirror {name} has not responded yet; the process will continue without \
              it when the request times out"
         ))
+    }
+
+    fn stop_estimate_seconds(&self) -> f64 {
+        self.running.forecaster.failover_time().silent.as_secs_f64()
     }
 
     pub(super) fn work(&self) -> MirrorWork {
@@ -102,8 +96,7 @@ pub(super) struct View {
     pub(super) state_partitions: i32,
     /// When the process started, in milliseconds since 1970.
     pub(super) started_ms: i64,
-    /// Connections for requesting verdicts from other processes.
-    pub(super) inspections: Arc<Peers>,
+    pub(super) other_processes: OtherProcesses,
     /// When each process last failed to tell the age of the consumer offsets.
     pub(super) failed_queries: Arc<Mutex<BTreeMap<Address, Instant>>>,
 }
@@ -111,9 +104,7 @@ pub(super) struct View {
 impl View {
     /// The other members of the group.
     pub(super) fn others(&self) -> Vec<Identity> {
-        let mut members = self.group.membership().borrow().members.clone();
-        members.retain(|member| member.sidecar_id != self.this.sidecar_id);
-        members
+        self.other_processes.members()
     }
 
     pub(super) fn mirrors(&self) -> Arc<[MirrorView]> {
@@ -128,14 +119,6 @@ impl View {
 
     fn membership(&self) -> Arc<Membership> {
         Arc::clone(&self.group.membership().borrow())
-    }
-
-    /// This process, as the other processes know it.
-    fn this(&self) -> Identity {
-        Identity {
-            config_fingerprint: self.group.config_fingerprint(),
-            ..self.this.clone()
-        }
     }
 
     /// The conditions for `/readyz`.
@@ -215,7 +198,7 @@ impl View {
             let source = mirror.context.source_contact.view_of_responses();
             last_contact.set(silent_seconds(source.since_last_answer));
             let stop_estimate = metrics.stop_estimate_seconds.with_label_values(&labels);
-            stop_estimate.set(mirror.forecaster.failover_time().silent.as_secs_f64());
+            stop_estimate.set(mirror.stop_estimate_seconds());
 
             let commit_ages = &metrics.group_commit_age_seconds;
             match mirror.context.commit_age() {
@@ -232,7 +215,8 @@ impl View {
         let membership = self.membership();
         let last_contact = self.group.lease().last_contact();
         let silence = last_contact.map_or(uptime, |at| boot_time().saturating_sub(at));
-        show_group(metrics, &membership, &self.this(), &self.brokers(), silence);
+        let fingerprint = self.group.config_fingerprint();
+        show_group(metrics, &membership, fingerprint, &self.brokers(), silence);
 
         let unowned = self.group.unowned_partitions();
         metrics.unowned_partitions.set(gauge_value(unowned));
@@ -277,19 +261,17 @@ impl View {
     }
 
     /// Builds the status at each request.
-    pub(super) fn status_source(
-        &self,
-        started_at_seconds: Option<u64>,
-        config: &Config,
-    ) -> http::StatusSource {
+    pub(super) fn status_source(&self, config: &Config) -> http::StatusSource {
         let servers = config.destination.bootstrap_servers.iter();
         let servers: Vec<String> = servers.map(Address::to_string).collect();
         let group_id = config.group.id.clone();
+        let started_at_seconds = u64::try_from(self.started_ms / 1_000).ok();
         let view = self.clone();
 
         Arc::new(move || {
             let mirrors = &view.mirrors();
             let membership = view.membership();
+            let fingerprint = view.group.config_fingerprint();
             let may_decide = view.group.lease().may_decide();
             let names = mirrors.iter().map(|mirror| &*mirror.configured.name);
             let cluster_id = mirrors
@@ -300,7 +282,7 @@ impl View {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
                 started_at_seconds,
                 sidecar: view.this.sidecar_id.to_string(),
-                group: group_status(&group_id, &membership, &view.this(), may_decide),
+                group: group_status(&group_id, &membership, fingerprint, may_decide),
                 destination: cluster_status(servers.clone(), cluster_id, destination_view(mirrors)),
                 recorded: recorded_mirrors(view.states.model(), names),
                 mirrors: mirrors
@@ -319,9 +301,9 @@ impl View {
         self.show_partitions(name, &mut status);
         status.pair = self.states.pairing(name).map(|pairing| pairing.status());
         status.jobs = mirror.context.jobs.view();
-        status.write_fence = mirror.write_fence.notice();
+        status.write_fence = mirror.running.switcher.fence.notice();
         status.group_repeats = mirror.context.jobs.repeats();
-        status.stop_estimate_seconds = Some(mirror.forecaster.failover_time().silent.as_secs_f64());
+        status.stop_estimate_seconds = Some(mirror.stop_estimate_seconds());
         status
     }
 
@@ -408,7 +390,7 @@ fn gauge_value(count: usize) -> i64 {
 fn show_group(
     metrics: &Metrics,
     membership: &Membership,
-    this: &Identity,
+    own_fingerprint: u64,
     brokers: &BTreeSet<BrokerId>,
     silence: Duration,
 ) {
@@ -420,9 +402,8 @@ fn show_group(
         .set(i64::from(membership.generation));
     metrics.group_contact_seconds.set(silence.as_secs_f64());
 
-    let differs = |member: &&Identity| {
-        are_known_to_differ(member.config_fingerprint, this.config_fingerprint)
-    };
+    let differs =
+        |member: &&Identity| are_known_to_differ(member.config_fingerprint, own_fingerprint);
     let different = membership.members.iter().filter(differs).count();
     metrics.config_differs.set(gauge_value(different));
 
@@ -446,7 +427,7 @@ fn without_sidecar(brokers: &BTreeSet<BrokerId>, members: &[Identity]) -> usize 
 fn group_status(
     id: &str,
     membership: &Membership,
-    this: &Identity,
+    own_fingerprint: u64,
     may_decide: bool,
 ) -> GroupStatus {
     let members = membership.members.iter().map(|member| MemberStatus {
@@ -454,7 +435,7 @@ fn group_status(
         broker_id: member.broker_id,
         address: member.advertised.to_string(),
         version: member.version.to_string(),
-        config_differs: are_known_to_differ(member.config_fingerprint, this.config_fingerprint),
+        config_differs: are_known_to_differ(member.config_fingerprint, own_fingerprint),
     });
     GroupStatus {
         id: id.to_owned(),
@@ -592,7 +573,7 @@ mod tests {
         show_group(
             &metrics,
             &now,
-            &this,
+            this.config_fingerprint,
             &brokers,
             Duration::from_millis(1_500),
         );
@@ -606,7 +587,7 @@ mod tests {
         ] {
             assert!(text.contains(line), "{line} in {text}");
         }
-        let shown = group_status("g", &now, &this, true);
+        let shown = group_status("g", &now, this.config_fingerprint, true);
         assert_eq!((shown.generation, shown.may_decide), (7, true));
         let differ: Vec<_> = shown.members.iter().map(|m| m.config_differs).collect();
         assert_eq!(differ, [false, true]);

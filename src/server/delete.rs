@@ -22,9 +22,8 @@ impl MirrorService {
             None => return Err(Unavailable::Loading.into()),
         }
 
-        let status = (self.status)();
-        let shown = status.mirrors.iter().find(|shown| *shown.name == *mirror);
-        let fence = describe_write_fence(shown, &model.topics(&mirror));
+        let shown = self.mirror_status(&mirror);
+        let fence = describe_write_fence(shown.as_ref(), &model.topics(&mirror));
 
         // Deleting the mirror drops the state record that tracks the write fence, so nothing would
         // remove the fence later. But a source that is permanently gone must not prevent the

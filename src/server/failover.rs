@@ -310,12 +310,7 @@ impl MirrorService {
         let partitions = model.partitions_of(mirror).into_keys();
         let mut topics: BTreeSet<_> = partitions.map(|key| key.partition.topic).collect();
 
-        let status = (self.status)();
-        let mirror_statuses = status
-            .mirrors
-            .iter()
-            .filter(|status| *status.name == **mirror);
-        for error in mirror_statuses.flat_map(|status| &status.topic_errors) {
+        for error in self.mirror_status(mirror).unwrap_or_default().topic_errors {
             topics.remove(&error.topic);
         }
 

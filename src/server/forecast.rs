@@ -26,7 +26,7 @@ impl MirrorService {
     }
 
     async fn forecast(&self, mirror: &Arc<str>) -> Option<MirrorForecast> {
-        let forecaster = self.running(mirror)?.forecaster;
+        let forecaster = &self.running(mirror)?.forecaster;
 
         // The report of another process would not have the partitions.
         let request = DescribeReadinessRequest {

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use truemirror_config::TopicFilter;
 use truemirror_coordinator::{Handle, TopicSelector};
 use truemirror_domain::failback::polls::SitePolls;
-use truemirror_domain::status::Status;
+use truemirror_domain::status::{MirrorStatus, Status};
 use truemirror_failover::forecast::Forecaster;
 use truemirror_failover::listing::Lister;
 use truemirror_failover::removals::Previews;
@@ -26,7 +26,7 @@ pub trait Process: Send + Sync {
     fn configured_mirrors(&self) -> Vec<ConfiguredMirror>;
 
     /// `None` if the mirror is not in the configuration file.
-    fn running_mirror(&self, mirror: &str) -> Option<RunningMirror>;
+    fn running_mirror(&self, mirror: &str) -> Option<Arc<RunningMirror>>;
 
     /// Returns all truemirror processes that write to this destination, including this one.
     fn members(&self) -> Vec<MirrorMember>;
@@ -95,14 +95,19 @@ pub struct MirrorService {
 }
 
 impl MirrorService {
-    /// `None` if the mirror is not in this process's configuration file. The box keeps the futures
-    /// of the handlers small.
-    pub(super) fn running(&self, mirror: &str) -> Option<Box<RunningMirror>> {
-        self.process.running_mirror(mirror).map(Box::new)
+    /// `None` if the mirror is not in this process's configuration file.
+    pub(super) fn running(&self, mirror: &str) -> Option<Arc<RunningMirror>> {
+        self.process.running_mirror(mirror)
+    }
+
+    /// The status of the mirror in this process. `None` if it does not run here.
+    pub(super) fn mirror_status(&self, mirror: &str) -> Option<MirrorStatus> {
+        let mut mirrors = (self.status)().mirrors.into_iter();
+        mirrors.find(|status| status.name == mirror)
     }
 
     pub(super) fn selector(&self, mirror: &str) -> Option<TopicSelector> {
-        Some(self.running(mirror)?.lister.selector)
+        Some(self.running(mirror)?.lister.selector.clone())
     }
 
     pub(super) fn configured(&self, mirror: &str) -> Option<ConfiguredMirror> {

@@ -185,13 +185,8 @@ impl MirrorService {
     /// mirror. Clients may be using them, so they are not mirrored until a `start`.
     fn left_to_clients(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
         let model = self.states.model();
-        let status = (self.status)();
-        let refused_topics = status
-            .mirrors
-            .iter()
-            .filter(|shown| *shown.name == **mirror)
-            .flat_map(|shown| &shown.topic_errors)
-            .map(|error| Arc::clone(&error.topic));
+        let status = self.mirror_status(mirror).unwrap_or_default();
+        let refused_topics = status.topic_errors.into_iter().map(|error| error.topic);
 
         let mut topics = model.topics_of_deleted_mirror(mirror);
         topics

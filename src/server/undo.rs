@@ -50,8 +50,8 @@ impl MirrorService {
             return Ok(BTreeSet::new());
         }
         let reading = async {
-            let source = self.running(mirror)?.lister.context.source;
-            waiting_consumers::read(&source, topics.clone()).await
+            let running = self.running(mirror)?;
+            waiting_consumers::read(&running.lister.context.source, topics.clone()).await
         };
         let Some(waiting) = Box::pin(reading).await else {
             return Ok(topics.into_iter().collect());
