@@ -305,12 +305,9 @@ fn replay(args: &ReplayArgs, site: Option<&str>) -> Result<u8, Reported> {
 
 fn drill(args: &DrillArgs, site: Option<&str>, daemon: Daemon) -> Result<u8, Reported> {
     let (config, runtime) = prepare(&args.config, site, Some(reporting_level(args.json)))?;
-    let drilled = crate::drill::drill(
-        args,
-        site,
-        truemirror_host::wall_clock_ms,
-        async |config, file| daemon(config, file).await.map_err(|error| error.message),
-    );
+    let drilled = crate::drill::drill(args, site, async |config, file| {
+        daemon(config, file).await.map_err(|error| error.message)
+    });
     let report = runtime.block_on(drilled).map_err(|reason| match reason {
         DrillError::Prepare(_) => failed(reason),
         DrillError::Config(_) | DrillError::Address(_) => bad_config(reason),

@@ -12,6 +12,7 @@ use truemirror_domain::append::{AppendConfig, Comparison, producer_id};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::read_only::rule;
 use truemirror_domain::types::{TopicId, TopicPartition};
+use truemirror_host::wall_clock_ms;
 use truemirror_kafka::admin::acls::{delete_acls, describe_acls_like};
 use truemirror_kafka::admin::negotiation::WantedTopic;
 use truemirror_kafka::admin::{AdminError, NewTopic, delete_topic};
@@ -59,7 +60,6 @@ pub(super) struct Canary {
     /// Whether the real mirror syncs consumer offsets.
     pub(super) copies_groups: bool,
     pub(super) request_timeout: Duration,
-    pub(super) wall_clock_ms: fn() -> i64,
 }
 
 impl Canary {
@@ -157,8 +157,8 @@ impl Canary {
         let owner = format!("{OWNER} {}", cluster.side());
         let config = AppendConfig::new(producer_id(&owner, &partition, 0));
         let limit = self.request_timeout;
-        let clock = self.wall_clock_ms;
-        let appender = LogAppender::new(cluster.clone(), partition, id, config, limit, clock);
+        let appender =
+            LogAppender::new(cluster.clone(), partition, id, config, limit, wall_clock_ms);
         Ok(Writer(appender))
     }
 

@@ -64,15 +64,11 @@ pub enum DrillError {
 ///
 /// # Errors
 /// See [`DrillError`]. A failed step is part of the report.
-pub async fn drill<R>(
+pub async fn drill(
     args: &DrillArgs,
     site: Option<&str>,
-    wall_clock_ms: fn() -> i64,
-    run: impl FnOnce(Config, PathBuf) -> R,
-) -> Result<DrillReport, DrillError>
-where
-    R: Future<Output = Result<(), String>>,
-{
+    run: impl AsyncFnOnce(Config, PathBuf) -> Result<(), String>,
+) -> Result<DrillReport, DrillError> {
     let (config, tables) = Config::load_tables(&args.config.config, site)?;
     let mirror = only(&config, args.mirror.as_deref())?;
     let name = canary_topic(&mirror.name);
@@ -94,7 +90,6 @@ where
         denies_writes: mirror.read_only == ReadOnlyPolicy::Acl,
         copies_groups: mirror.groups.sync,
         request_timeout: config.destination.connection.request_timeout,
-        wall_clock_ms,
     };
 
     let mut report = DrillReport::new(&mirror.name);

@@ -72,10 +72,7 @@ pub(super) async fn fail_over(
         step(report, "deny writes to the copy", work).await?;
     }
 
-    let work = async {
-        let (end, loss) = measure_loss(canary).await?;
-        Ok(((end, loss), format!("{end} records in total")))
-    };
+    let work = measure_loss(canary);
     let (source_end, loss) = step(report, "write to the source", work).await?;
     report.rpo = Some(loss);
 
@@ -285,7 +282,7 @@ async fn wait_until_denied(connection: &Connection, canary: &Canary) -> StepResu
 
 /// Produces to the source, and compares the end offsets of both clusters after each write. Returns
 /// the source's end offset and the most that a failover would have lost.
-async fn measure_loss(canary: &Canary) -> Result<(i64, Loss), StepError> {
+async fn measure_loss(canary: &Canary) -> StepResult<(i64, Loss)> {
     let started_at = Instant::now();
     let mut writer = canary.writer(&canary.source).await?;
     // The end offset and the time of each write that the copy does not have yet.
@@ -306,7 +303,7 @@ async fn measure_loss(canary: &Canary) -> Result<(i64, Loss), StepError> {
         loss.seconds = loss.seconds.max(oldest_age);
 
         if started_at.elapsed() >= LOAD_DURATION {
-            return Ok((end, loss));
+            return Ok(((end, loss), format!("{end} records in total")));
         }
         sleep(POLL_INTERVAL).await;
     }
