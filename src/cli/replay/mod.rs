@@ -32,7 +32,6 @@ use self::job::{Job, Mode};
 use self::report::{Ending, Row};
 use self::summary::Summary;
 use crate::exit;
-use crate::operate::TopicArgs;
 
 /// Arguments of `replay`.
 #[derive(Debug, Args)]
@@ -62,16 +61,6 @@ pub struct ReplayArgs {
     /// Replay into a compacted topic even if an old value could overwrite a newer one
     #[arg(long)]
     pub risk_old_values: bool,
-}
-
-impl ReplayArgs {
-    fn selection(&self) -> Selection {
-        let topics = TopicArgs {
-            topics: self.topics.clone(),
-            all: self.topics.is_empty(),
-        };
-        topics.selection()
-    }
 }
 
 /// Why `replay` has no result.
@@ -115,7 +104,7 @@ pub(crate) async fn run(config: &Config, args: &ReplayArgs) -> Result<Summary, R
         return Err(ReplayCommandError::NoConsent);
     }
 
-    let jobs = find_jobs(config, args, &args.selection()).await?;
+    let jobs = find_jobs(config, args, &Selection::from_lists_or_all(&args.topics)).await?;
     if jobs.is_empty() && !args.json {
         refuse_late_records(config, args).await?;
     }
@@ -196,7 +185,7 @@ async fn carry_out(
 /// the selected topics.
 async fn refuse_late_records(config: &Config, args: &ReplayArgs) -> Result<(), ReplayCommandError> {
     const NAMED_PARTITIONS: usize = 20;
-    let selection = args.selection();
+    let selection = Selection::from_lists_or_all(&args.topics);
 
     for mirror in mirrors(config, args.mirror.as_deref())? {
         let mut by_topic = late_offsets(config, mirror).await?;

@@ -1,6 +1,8 @@
 //! The output of `truemirror verify --json`: the result of comparing both clusters record by
 //! record, for each mirror and partition. Every number is taken unchanged from the report.
 
+use std::ops::Range;
+
 use serde::Serialize;
 use truemirror_terminal::output::to_json;
 use truemirror_verify::{Difference, LogRange, Outcome, PartitionReport};
@@ -41,9 +43,9 @@ struct PartitionJson<'r> {
     topic: &'r str,
     partition: i32,
     result: &'static str,
-    source: Option<RangeJson>,
-    destination: Option<RangeJson>,
-    compared: Option<RangeJson>,
+    source: Option<Range<i64>>,
+    destination: Option<Range<i64>>,
+    compared: Option<Range<i64>>,
     records: u64,
     filled_offsets: u64,
     bytes: u64,
@@ -51,12 +53,6 @@ struct PartitionJson<'r> {
     difference: Option<DifferenceJson<'r>>,
     reason: Option<&'r str>,
     notes: &'r [String],
-}
-
-#[derive(Serialize)]
-struct RangeJson {
-    start: i64,
-    end: i64,
 }
 
 #[derive(Serialize)]
@@ -120,11 +116,8 @@ fn partition(report: &PartitionReport) -> PartitionJson<'_> {
     }
 }
 
-fn range(range: LogRange) -> RangeJson {
-    RangeJson {
-        start: range.start,
-        end: range.end,
-    }
+fn range(range: LogRange) -> Range<i64> {
+    range.start..range.end
 }
 
 fn difference(difference: &Difference) -> DifferenceJson<'_> {

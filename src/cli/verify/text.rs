@@ -200,12 +200,8 @@ fn summary(report: &VerifyReport) -> String {
     text
 }
 
-fn with_separators(number: impl TryInto<u64>) -> HumanCount {
-    HumanCount(number.try_into().unwrap_or(u64::MAX))
-}
-
 fn counted_with_separators(number: impl TryInto<u64>, noun: &str) -> String {
-    let number = with_separators(number);
+    let number = HumanCount(number.try_into().unwrap_or(u64::MAX));
     let ending = if number.0 == 1 { "" } else { "s" };
     format!("{number} {noun}{ending}")
 }
