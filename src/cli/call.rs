@@ -9,7 +9,7 @@ use crate::operate::command_report::Reporter;
 use crate::operate::routing::route::find_listener;
 use crate::operate::routing::target::{Choice, Search, find_target};
 use crate::operate::{
-    self, CommandSummary, FailoverArgs, FinishArgs, MirrorArgs, OperateError, RouteArgs,
+    self, Change, CommandSummary, FailoverArgs, FinishArgs, MirrorArgs, OperateError, RouteArgs,
     SwitchArgs, Target,
 };
 use crate::{Command, exit};
@@ -25,15 +25,12 @@ pub async fn call(command: Command, name: &str) -> Result<u8, OperateError> {
 }
 
 /// The exit code for a command that failed with this error.
-pub fn exit_code_of(error: &OperateError) -> u8 {
-    if error.is_usage() {
-        exit::USAGE
-    } else if error.is_bad_config() {
-        exit::BAD_CONFIG
-    } else if error.is_above_limit() {
-        exit::ABOVE_LIMIT
-    } else {
-        exit::FAILED
+pub const fn exit_code_of(error: &OperateError) -> u8 {
+    match error {
+        _ if error.is_usage() => exit::USAGE,
+        OperateError::Config(_) => exit::BAD_CONFIG,
+        OperateError::AboveLimit(_) => exit::ABOVE_LIMIT,
+        _ => exit::FAILED,
     }
 }
 
@@ -66,7 +63,7 @@ async fn run(command: Command, reporter: &mut Reporter) -> Result<u8, OperateErr
         }
         Command::Start(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Named).await?;
-            operate::start(&reporter.attach(target), &args.change, args.removal).await?
+            operate::change_topics(Change::Start, &reporter.attach(target), &args).await?
         }
         Command::Pause(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Active).await?;
@@ -74,11 +71,11 @@ async fn run(command: Command, reporter: &mut Reporter) -> Result<u8, OperateErr
         }
         Command::Resume(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Active).await?;
-            operate::resume(&reporter.attach(target), &args.change, args.removal).await?
+            operate::change_topics(Change::Resume, &reporter.attach(target), &args).await?
         }
         Command::Recover(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Active).await?;
-            operate::recover(&reporter.attach(target), &args.change, args.removal).await?
+            operate::change_topics(Change::Recover, &reporter.attach(target), &args).await?
         }
         Command::Delete(args) => {
             let target = find_target(&args.mirror, &args.route, Choice::Named).await?;

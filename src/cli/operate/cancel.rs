@@ -9,7 +9,7 @@ use truemirror_terminal::output::counted;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{CancelSwitchRequest, CancelSwitchResponse};
 
-use super::connection::server::{OperateError, Server, ServerArgs};
+use super::connection::server::OperateError;
 use super::output::consent::Consent;
 use super::output::console::{Output, eprint};
 use super::routing::target::Target;
@@ -102,19 +102,11 @@ impl Cancellation<'_> {
             dry_run: id.is_none(),
             is_forwarded: false,
         };
-        let listener = ServerArgs {
-            timeout: id.map_or(PREVIEW_TIMEOUT, |_| ABORT_TIMEOUT),
-            ..target.server.clone()
-        };
+        let timeout = id.map_or(PREVIEW_TIMEOUT, |_| ABORT_TIMEOUT);
+        let listener = target.server.with_timeout(timeout);
         let what = format!("mirror {}", target.mirror);
-        let calling = async {
-            Server::connect(&listener)
-                .await?
-                .call_checked(&what, &request)
-                .await
-        };
 
-        let error = match calling.await {
+        let error = match listener.call(&what, &request).await {
             Ok(response) => return Ok((response.switch_id != 0).then_some(response)),
             Err(
                 error @ OperateError::Refused {

@@ -30,7 +30,7 @@ use super::topics::{Resolved, resolve};
 
 /// A change of mirrored topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(crate) enum Change {
     Start,
     Pause,
     Resume,
@@ -154,7 +154,7 @@ impl<'a> TopicCommand<'a> {
             eprint(&unresponsive_line(unresponsive))?;
         }
 
-        let mirror = find_mirror(&gathered, self.mirror)?;
+        let mirror = find_mirror(&gathered.mirrors, self.mirror)?;
         let applies = |topic: &DescribedMirrorTopic| self.change.applies_to(topic);
         let resolved = resolve(&self.selection, Some(mirror), applies);
         Ok((resolved, Some(mirror.clone())))
@@ -189,16 +189,6 @@ impl<'a> TopicCommand<'a> {
             .await
     }
 
-    /// Like `send`, and tells the server that the source has responded to this command. A stop then
-    /// waits for the source even if an outage has begun since.
-    pub(super) async fn send_with_source_reachable(
-        &self,
-        names: &[Arc<str>],
-    ) -> Result<ChangeResponse, OperateError> {
-        self.send_request(names, self.dry_run, Validation::of_command(true))
-            .await
-    }
-
     /// Sends the command as a dry run, regardless of the command line.
     pub(super) async fn send_dry_run(
         &self,
@@ -210,8 +200,9 @@ impl<'a> TopicCommand<'a> {
     }
 
     /// Sends the request for the topics `names`. The requests of `start` and `failover` also carry
-    /// the topic patterns of the command line.
-    async fn send_request(
+    /// the topic patterns of the command line. If `validation` says that the source has responded
+    /// to this command, a stop waits for the source even if an outage has begun since.
+    pub(super) async fn send_request(
         &self,
         names: &[Arc<str>],
         dry_run: bool,
@@ -286,22 +277,15 @@ impl<'a> TopicCommand<'a> {
         };
 
         if self.change == Change::Start && outcome.is_empty() {
-            return Err(self.no_topic());
+            return Err(OperateError::no_topic(self.mirror, &self.selection));
         }
         Ok(outcome)
-    }
-
-    pub(super) fn no_topic(&self) -> OperateError {
-        OperateError::NoTopic {
-            mirror: self.mirror.to_owned(),
-            patterns: self.selection.quoted_patterns(),
-        }
     }
 
     /// Prints that the command changes no topic. Fails if no topic matches.
     pub(super) fn print_nothing_to_do(&self, resolved: &Resolved) -> Result<bool, OperateError> {
         if resolved.left_out.is_empty() {
-            return Err(self.no_topic());
+            return Err(OperateError::no_topic(self.mirror, &self.selection));
         }
 
         let subject = self.subject();

@@ -17,7 +17,7 @@ use truemirror_wire::mirror_rpc::{CommandResult, ReportCommandRequest};
 use super::arguments::RouteArgs;
 use super::connection::findings::{labelled, missing_role};
 use super::connection::invocation::Invocation;
-use super::connection::server::{OperateError, Server, ServerArgs};
+use super::connection::server::{OperateError, ServerArgs};
 use super::output::console::eprint;
 use super::routing::route::{Route, listener_address};
 use super::routing::target::Target;
@@ -75,10 +75,7 @@ impl CommandReport<'_> {
             result: self.result_in_words().into(),
             detail: self.detail.as_deref().map(Arc::from),
         };
-        let sending = Box::pin(async {
-            let server = Server::connect(listener).await?;
-            server.call_checked(self.name, &request).await
-        });
+        let sending = Box::pin(listener.call(self.name, &request));
         matches!(timeout(REPORT_TIMEOUT, sending).await, Ok(Ok(_)))
     }
 

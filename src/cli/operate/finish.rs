@@ -16,7 +16,7 @@ use truemirror_wire::mirror_rpc::FinishMirrorRequest;
 
 use super::arguments::FinishFlags;
 use super::connection::findings;
-use super::connection::server::{OperateError, Server, decode_report};
+use super::connection::server::{OperateError, decode_report};
 use super::output::consent::Consent;
 use super::output::console::{Output, eprint};
 use super::output::summary::{CommandSummary, Outcome, PhaseTime};
@@ -68,10 +68,7 @@ pub(crate) async fn finish(
         return Ok(Outcome::Blocked);
     }
     if report.active.is_empty() && selection.has_patterns() {
-        return Err(OperateError::NoTopic {
-            mirror: target.mirror.clone(),
-            patterns: selection.quoted_patterns(),
-        });
+        return Err(OperateError::no_topic(&target.mirror, &selection));
     }
 
     for (cluster, topics) in &report.active {
@@ -161,7 +158,6 @@ async fn send(
     target: &Target,
     request: &FinishMirrorRequest,
 ) -> Result<FinishReport, OperateError> {
-    let server = Server::connect(&target.server).await?;
-    let response = server.call_checked("finish", request).await?;
+    let response = target.server.call("finish", request).await?;
     decode_report("finish", &target.server, &response.report)
 }

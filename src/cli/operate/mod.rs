@@ -22,20 +22,18 @@ mod switch;
 mod topics;
 
 use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
-use truemirror_wire::mirror_rpc::{
-    DeleteClusterMirrorRequest, ListClusterMirrorsRequest, MirrorResponse,
-};
+use truemirror_wire::mirror_rpc::{DeleteClusterMirrorRequest, ListClusterMirrorsRequest};
 
 pub use self::arguments::{
     ChangeFlags, DeleteArgs, DescribeArgs, DescribeFlags, DirectionArgs, FailoverArgs,
     FailoverFlags, FinishArgs, FinishFlags, LimitArgs, ListArgs, MirrorArgs, PauseArgs,
     RemovalFlags, RouteArgs, StartArgs, StatusArgs, SwitchArgs, SwitchFlags,
 };
-use self::change::{Change, TopicCommand};
+pub(crate) use self::change::Change;
+use self::change::TopicCommand;
 pub use self::connection::invocation::Invocation;
 use self::connection::members::gather;
 pub use self::connection::server::{OperateError, ServerArgs, duration};
-use self::connection::server::{Server, ensure_accepted};
 pub use self::failover::fail_over;
 pub(crate) use self::failover::print_cancelled;
 pub use self::inspect::describe::describe;
@@ -51,12 +49,10 @@ pub use self::topics::TopicArgs;
 /// # Errors
 /// See [`OperateError`].
 pub async fn list(listener: &ServerArgs, as_json: bool) -> Result<bool, OperateError> {
-    let server = Server::connect(listener).await?;
     let request = ListClusterMirrorsRequest {
         include_topic_names: as_json,
     };
-    let listed = server.call(&request).await?;
-    ensure_accepted("list", listed.error_code, listed.error_message())?;
+    let listed = listener.call("list", &request).await?;
 
     let gathered = gather(listener, None).await?;
     let summaries = list::summaries(listed.mirrors, &gathered.mirrors);
@@ -74,17 +70,18 @@ pub async fn list(listener: &ServerArgs, as_json: bool) -> Result<bool, OperateE
     Ok(true)
 }
 
-/// Starts topics. Returns true if no topic was rejected.
+/// Starts, resumes or recovers topics, after the operator has confirmed any removal of records.
+/// Returns true if no topic was rejected.
 ///
 /// # Errors
 /// See [`OperateError`].
-pub async fn start(
+pub(crate) async fn change_topics(
+    change: Change,
     target: &Target,
-    flags: &ChangeFlags,
-    removal: RemovalFlags,
+    args: &StartArgs,
 ) -> Result<bool, OperateError> {
-    let command = TopicCommand::new(Change::Start, target, flags);
-    command.run_confirmed(removal).await
+    let command = TopicCommand::new(change, target, &args.change);
+    command.run_confirmed(args.removal).await
 }
 
 /// Pauses topics. Returns true if no topic was rejected.
@@ -102,32 +99,6 @@ pub async fn pause(target: &Target, flags: &ChangeFlags) -> Result<bool, Operate
     command.print_outcome(&outcome)
 }
 
-/// Resumes paused topics. Returns true if no topic was rejected.
-///
-/// # Errors
-/// See [`OperateError`].
-pub async fn resume(
-    target: &Target,
-    flags: &ChangeFlags,
-    removal: RemovalFlags,
-) -> Result<bool, OperateError> {
-    let command = TopicCommand::new(Change::Resume, target, flags);
-    command.run_confirmed(removal).await
-}
-
-/// Retries FAILED partitions. Returns true if no topic was rejected.
-///
-/// # Errors
-/// See [`OperateError`].
-pub async fn recover(
-    target: &Target,
-    flags: &ChangeFlags,
-    removal: RemovalFlags,
-) -> Result<bool, OperateError> {
-    let command = TopicCommand::new(Change::Recover, target, flags);
-    command.run_confirmed(removal).await
-}
-
 /// Deletes a mirror. True if the mirror is deleted.
 ///
 /// # Errors
@@ -138,11 +109,9 @@ pub async fn delete(target: &Target, dry_run: bool) -> Result<bool, OperateError
         state_validation_offset: -1,
         dry_run,
     };
-    let server = Server::connect(&target.server).await?;
-    let response = server.call(&request).await?;
 
     let subject = format!("mirror {}", target.mirror);
-    ensure_accepted(&subject, response.error_code, response.error_message())?;
+    target.server.call(&subject, &request).await?;
 
     let would_be = if dry_run { "would be " } else { "" };
     print(&format!("{subject}: {would_be}deleted\n"))?;

@@ -163,8 +163,7 @@ impl Previewer {
             ..self.permit_request()
         };
         // The listener may have closed the idle connection while the operator was reading.
-        let server = Server::connect(&self.listener).await?;
-        server.call_checked(&self.subject(), &request).await?;
+        self.listener.call(&self.subject(), &request).await?;
         Ok(())
     }
 

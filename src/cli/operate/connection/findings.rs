@@ -30,12 +30,8 @@ pub(crate) async fn request_report(
     request: &DescribeReadinessRequest,
     timeout: Duration,
 ) -> Result<Report, OperateError> {
-    let listener = ServerArgs {
-        timeout,
-        ..args.clone()
-    };
-    let server = Server::connect(&listener).await?;
-    let response = server.call_checked("readiness", request).await?;
+    let listener = args.with_timeout(timeout);
+    let response = listener.call("readiness", request).await?;
     decode_report("readiness", args, &response.report)
 }
 

@@ -2,6 +2,7 @@
 //! processes share the partitions, and each knows the offsets only of those that it replicates. So
 //! this file queries every process and merges the responses. It prints nothing.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,72 +134,51 @@ pub(crate) fn address_of(member: &MirrorMember) -> Address {
     }
 }
 
-/// A mirror that is being merged. Its topics are indexed by name, separately from its description.
-struct MergedMirror {
-    description: DescribedMirror,
-    topics: BTreeMap<Arc<str>, MergedTopic>,
-}
-
-/// A topic that is being merged. Its partitions are indexed separately from its description.
-struct MergedTopic {
-    description: DescribedMirrorTopic,
-    partitions: BTreeMap<i32, DescribedMirrorPartition>,
-}
-
 /// Merges responses: keeps the most complete partition, the latest topic, and the errors of every
 /// response.
 fn merge(responses: Vec<Vec<DescribedMirror>>) -> Vec<DescribedMirror> {
-    let mut mirrors: BTreeMap<Arc<str>, MergedMirror> = BTreeMap::new();
+    let mut mirrors = BTreeMap::new();
     for mut mirror in responses.into_iter().flatten() {
         let topics = std::mem::take(&mut mirror.topics);
-        let merged = mirrors
+        let (known, all_topics) = mirrors
             .entry(Arc::clone(&mirror.mirror_name))
-            .or_insert_with(|| MergedMirror {
-                description: mirror.clone(),
-                topics: BTreeMap::new(),
-            });
-        merge_mirror(&mut merged.description, mirror);
-        for topic in topics {
-            merged.add_topic(topic);
-        }
+            .or_insert_with(|| (mirror.clone(), Vec::new()));
+        merge_mirror(known, mirror);
+        all_topics.extend(topics);
     }
 
-    mirrors.into_values().map(MergedMirror::finish).collect()
+    let merged = mirrors
+        .into_values()
+        .map(|(mirror, topics)| DescribedMirror {
+            topics: merge_topics(topics),
+            ..mirror
+        });
+    merged.collect()
 }
 
-impl MergedMirror {
-    fn add_topic(&mut self, mut topic: DescribedMirrorTopic) {
+/// Merges the descriptions of a mirror's topics. Between equals, the earlier response wins.
+fn merge_topics(described: Vec<DescribedMirrorTopic>) -> Vec<DescribedMirrorTopic> {
+    let mut topics = BTreeMap::new();
+    for mut topic in described {
         let partitions = std::mem::take(&mut topic.partitions);
-        let merged = self
-            .topics
+        let (latest, all_partitions) = topics
             .entry(Arc::clone(&topic.topic_name))
-            .or_insert_with(|| MergedTopic {
-                description: topic.clone(),
-                partitions: BTreeMap::new(),
-            });
-        if topic.state_epoch > merged.description.state_epoch {
-            merged.description = topic;
+            .or_insert_with(|| (topic.clone(), Vec::new()));
+        if topic.state_epoch > latest.state_epoch {
+            *latest = topic;
         }
-
-        for partition in partitions {
-            let index = partition.partition_index;
-            let known = merged.partitions.get(&index);
-            if known.is_none_or(|known| is_more_complete(&partition, known)) {
-                merged.partitions.insert(index, partition);
-            }
-        }
+        all_partitions.extend(partitions);
     }
 
-    fn finish(self) -> DescribedMirror {
-        let topics = self.topics.into_values().map(|topic| DescribedMirrorTopic {
-            partitions: topic.partitions.into_values().collect(),
-            ..topic.description
-        });
-        DescribedMirror {
-            topics: topics.collect(),
-            ..self.description
+    let merged = topics.into_values().map(|(topic, mut partitions)| {
+        partitions.sort_by_key(|one| (one.partition_index, Reverse(completeness(one))));
+        partitions.dedup_by_key(|one| one.partition_index);
+        DescribedMirrorTopic {
+            partitions,
+            ..topic
         }
-    }
+    });
+    merged.collect()
 }
 
 fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
@@ -236,29 +216,21 @@ fn merge_mirror(known: &mut DescribedMirror, other: DescribedMirror) {
     }
 }
 
-/// True if `candidate` is more complete than `known`: it has offsets, which only the process that
-/// replicates the partition reports, or it has a later state.
-fn is_more_complete(
-    candidate: &DescribedMirrorPartition,
-    known: &DescribedMirrorPartition,
-) -> bool {
-    let weight = |partition: &DescribedMirrorPartition| {
-        (
-            partition.source_offset >= 0 || partition.destination_offset >= 0,
-            partition.state_epoch,
-            partition.sidecar.is_some(),
-        )
-    };
-    weight(candidate) > weight(known)
+/// A description is more complete than another if it has offsets, which only the process that
+/// replicates the partition reports, or if it has a later state.
+const fn completeness(partition: &DescribedMirrorPartition) -> (bool, i32, bool) {
+    let has_offsets = partition.source_offset >= 0 || partition.destination_offset >= 0;
+    let is_from_owner = partition.sidecar.is_some();
+    (has_offsets, partition.state_epoch, is_from_owner)
 }
 
 /// The mirror of this name, or its error.
 pub(crate) fn find_mirror<'g>(
-    gathered: &'g MergedDescriptions,
+    mirrors: &'g [DescribedMirror],
     mirror: &str,
 ) -> Result<&'g DescribedMirror, OperateError> {
     let what = format!("mirror {mirror}");
-    let mut mirrors = gathered.mirrors.iter();
+    let mut mirrors = mirrors.iter();
     let Some(description) = mirrors.find(|description| *description.mirror_name == *mirror) else {
         return Err(OperateError::Refused {
             what,

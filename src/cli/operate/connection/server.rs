@@ -18,6 +18,7 @@ use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_kafka::network::dial::Secured;
 use truemirror_kafka::network::errors::{LostReason, is_certificate_failure, is_login_failure};
 use truemirror_kafka::network::peer::{check_listener_version, connect, lacks_credentials};
+use truemirror_terminal::selection::Selection;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::mirror_rpc::{
     COMMAND_CLIENT_ID, DescribeClusterMirrorsRequest, DescribeClusterMirrorsResponse,
@@ -58,6 +59,24 @@ impl ServerArgs {
     /// Returns the value of `--site`. An empty value counts as none.
     pub(crate) fn site(&self) -> Option<&str> {
         self.site.as_deref().filter(|site| !site.is_empty())
+    }
+
+    pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
+        Self {
+            timeout,
+            ..self.clone()
+        }
+    }
+
+    /// Sends one request on a connection of its own. If the listener rejects it, the error begins
+    /// with `what`.
+    pub(crate) async fn call<R: MirrorRequest<Response: MirrorResponse>>(
+        &self,
+        what: &str,
+        request: &R,
+    ) -> Result<R::Response, OperateError> {
+        let server = Server::connect(self).await?;
+        server.call_checked(what, request).await
     }
 }
 
@@ -216,18 +235,15 @@ pub enum OperateError {
 }
 
 impl OperateError {
+    pub(crate) fn no_topic(mirror: &str, selection: &Selection) -> Self {
+        Self::NoTopic {
+            mirror: mirror.to_owned(),
+            patterns: selection.quoted_patterns(),
+        }
+    }
+
     pub(crate) fn no_such_mirror() -> Self {
         Self::Choice("there is no such mirror; truemirror list shows all mirrors".to_owned())
-    }
-
-    /// True if a configuration has errors.
-    pub const fn is_bad_config(&self) -> bool {
-        matches!(self, Self::Config(_))
-    }
-
-    /// True if a failover would lose more than the command line allows.
-    pub const fn is_above_limit(&self) -> bool {
-        matches!(self, Self::AboveLimit(_))
     }
 
     /// True if the command line is incomplete.

@@ -18,7 +18,7 @@ use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_readiness::FailoverVerdict;
 use truemirror_terminal::output::{abridged, counted, to_json};
-use truemirror_wire::mirror_rpc::{AbandonSourceRequest, TopicRemark};
+use truemirror_wire::mirror_rpc::{AbandonSourceRequest, TopicRemark, Validation};
 
 use self::outside_positions::SignSearch;
 use self::preview::{Approved, Preview};
@@ -28,7 +28,7 @@ use super::cancel::Cancelled;
 use super::change::{Change, ChangeResponse, TopicCommand};
 use super::connection::findings;
 use super::connection::findings::VerdictUrgency;
-use super::connection::server::{OperateError, Server, ServerArgs};
+use super::connection::server::OperateError;
 use super::output::consent::Consent;
 use super::output::console::{Output, eprint, print};
 use super::routing::target::Target;
@@ -223,11 +223,8 @@ impl TopicCommand<'_> {
             awaits_source,
         } = approved;
         let names = self.names_to_fail_over(&resolved, described.as_ref());
-        let response = if awaits_source {
-            self.send_with_source_reachable(&names).await?
-        } else {
-            self.send(&names).await?
-        };
+        let validation = Validation::of_command(awaits_source);
+        let response = self.send_request(&names, self.dry_run, validation).await?;
         let mut outcome = self.outcome_of(response, &resolved)?;
 
         // The preview may have found nothing to do while the server found a topic that the preview
@@ -282,7 +279,7 @@ impl TopicCommand<'_> {
             .topics
             .retain(|topic| !resolved.is_left_out(&topic.name));
         if outcome.is_empty() && resolved.left_out.is_empty() {
-            return Err(self.no_topic());
+            return Err(OperateError::no_topic(self.mirror, &self.selection));
         }
         Ok(outcome)
     }
@@ -353,21 +350,15 @@ impl TopicCommand<'_> {
         // Even with the longest names, a request stays far below `limits.request_max_bytes`.
         const TOPICS_AT_ONCE: usize = 400;
 
-        for topics in topics.chunks(TOPICS_AT_ONCE) {
-            self.abandon_source_of(topics).await?;
-        }
-        Ok(())
-    }
-
-    async fn abandon_source_of(&self, topics: &[Arc<str>]) -> Result<(), OperateError> {
-        let request = AbandonSourceRequest {
-            mirror_name: self.mirror.into(),
-            topics: topics.to_vec(),
-            is_forwarded: false,
-        };
         let what = format!("mirror {}", self.mirror);
-        let server = Server::connect(self.server).await?;
-        server.call_checked(&what, &request).await?;
+        for topics in topics.chunks(TOPICS_AT_ONCE) {
+            let request = AbandonSourceRequest {
+                mirror_name: self.mirror.into(),
+                topics: topics.to_vec(),
+                is_forwarded: false,
+            };
+            self.server.call(&what, &request).await?;
+        }
         Ok(())
     }
 
@@ -471,11 +462,9 @@ impl TopicCommand<'_> {
             );
         }
 
+        let timeout = flags.wait_limit.unwrap_or(self.server.timeout);
         let wait = WritableWait {
-            server: &ServerArgs {
-                timeout: flags.wait_limit.unwrap_or(self.server.timeout),
-                ..self.server.clone()
-            },
+            server: &self.server.with_timeout(timeout),
             mirror: self.mirror,
             clusters: self.clusters,
             topics: topics.iter().cloned().collect(),

@@ -14,7 +14,7 @@ use truemirror_domain::failover::outside_positions::{OutsidePosition, Signs};
 use truemirror_terminal::output::abridged;
 use truemirror_wire::mirror_rpc::DescribeSignsRequest;
 
-use crate::operate::connection::server::{Server, ServerArgs};
+use crate::operate::connection::server::ServerArgs;
 
 const MANUAL: &str = "docs/reference/clients.md#positions-outside-kafka";
 
@@ -65,8 +65,7 @@ async fn request_signs(listener: &ServerArgs, mirror: &str) -> Option<Signs> {
     let request = DescribeSignsRequest {
         mirror_name: mirror.into(),
     };
-    let server = Server::connect(listener).await.ok()?;
-    let response = server.call_checked("signs", &request).await.ok()?;
+    let response = listener.call("signs", &request).await.ok()?;
     Some(response.into_signs())
 }
 

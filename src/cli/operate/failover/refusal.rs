@@ -14,7 +14,7 @@ use truemirror_wire::switch_record::SwitchOptionsFields;
 
 use crate::operate::change::TopicCommand;
 use crate::operate::connection::findings::request_switch_verdict;
-use crate::operate::connection::server::{OperateError, Server};
+use crate::operate::connection::server::OperateError;
 use crate::operate::topics::TopicArgs;
 
 /// How long the proof may delay a failover.
@@ -58,10 +58,7 @@ impl TopicCommand<'_> {
             dry_run: true,
             ..BeginSwitchRequest::default()
         };
-        let dry_run = async {
-            let server = Server::connect(self.server).await?;
-            server.call_checked("switch", &request).await
-        };
+        let dry_run = self.server.call("switch", &request);
         let verdict = request_switch_verdict(self.server, self.mirror, &self.selection);
         let (response, verdict) = tokio::try_join!(dry_run, verdict)?;
 

@@ -24,7 +24,7 @@ use truemirror_terminal::output::counted;
 use truemirror_wire::mirror_rpc::DescribeStopsRequest;
 
 use super::outside_positions::Positions;
-use crate::operate::connection::server::{OperateError, Server, ServerArgs};
+use crate::operate::connection::server::{OperateError, ServerArgs};
 use crate::operate::output::clusters::Clusters;
 
 /// How long to wait for the results. They are normally stored within seconds of the stop.
@@ -85,10 +85,7 @@ impl Results {
     /// Requests the results, and retries until each of these topics that expects a result has one.
     pub(crate) async fn request(server: &ServerArgs, mirror: &str, topics: &[Arc<str>]) -> Self {
         let topics = topics.iter().cloned().collect();
-        let listener = ServerArgs {
-            timeout: RESULT_TIMEOUT,
-            ..server.clone()
-        };
+        let listener = server.with_timeout(RESULT_TIMEOUT);
 
         let deadline = Instant::now() + RESULT_TIMEOUT;
         loop {
@@ -110,8 +107,7 @@ impl Results {
             only_progress: false,
             mirror_name: mirror.into(),
         };
-        let server = Server::connect(listener).await?;
-        let response = server.call_checked("result", &request).await?;
+        let response = listener.call("result", &request).await?;
 
         let mut results = Self::default();
         for described in response.topics {

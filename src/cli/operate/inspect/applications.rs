@@ -13,7 +13,7 @@ use truemirror_terminal::selection::Selection;
 use truemirror_wire::mirror_rpc::DescribeApplicationsRequest;
 
 use crate::operate::arguments::DescribeFlags;
-use crate::operate::connection::server::{OperateError, Server, ServerArgs, decode_report};
+use crate::operate::connection::server::{OperateError, ServerArgs, decode_report};
 
 pub(crate) async fn request(
     listener: &ServerArgs,
@@ -22,8 +22,7 @@ pub(crate) async fn request(
     let request = DescribeApplicationsRequest {
         mirror_names: Vec::from_iter(mirror.map(Arc::from)),
     };
-    let server = Server::connect(listener).await?;
-    let response = server.call_checked("describe --groups", &request).await?;
+    let response = listener.call("describe --groups", &request).await?;
     decode_report("describe --groups", listener, &response.report)
 }
 

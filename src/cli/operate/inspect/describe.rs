@@ -37,7 +37,7 @@ async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<Str
     let mirror = flags.mirror.as_deref();
     let mut gathered = gather(listener, mirror).await?;
     if let Some(mirror) = mirror {
-        find_mirror(&gathered, mirror)?;
+        find_mirror(&gathered.mirrors, mirror)?;
     }
 
     let selection = Selection::from_lists_or_all(&flags.topics);

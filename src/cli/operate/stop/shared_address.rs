@@ -10,7 +10,7 @@ use truemirror_domain::failback::polls::{AddressOutcome, FOLLOWER_TIMEOUT, SiteP
 use truemirror_domain::side::BySide;
 use truemirror_wire::mirror_rpc::DescribeFollowersRequest;
 
-use crate::operate::connection::server::{Server, ServerArgs};
+use crate::operate::connection::server::ServerArgs;
 use crate::operate::output::clusters::Clusters;
 
 /// Enough for two polls that each wait for a dead site, and for the follower's command.
@@ -49,8 +49,7 @@ async fn request_polls(listener: &ServerArgs, mirror: &str) -> Option<SitePolls>
         mirror_name: mirror.into(),
         is_forwarded: false,
     };
-    let server = Server::connect(listener).await.ok()?;
-    let response = server.call_checked("followers", &request).await.ok()?;
+    let response = listener.call("followers", &request).await.ok()?;
     Some(response.into_polls())
 }
 

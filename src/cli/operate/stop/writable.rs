@@ -17,7 +17,7 @@ use truemirror_wire::mirror_rpc::{
 };
 
 use crate::operate::connection::members::{find_mirror, gather};
-use crate::operate::connection::server::{OperateError, Server, ServerArgs};
+use crate::operate::connection::server::{OperateError, ServerArgs};
 use crate::operate::output::causes::{by_cause, in_state};
 use crate::operate::output::clusters::Clusters;
 use crate::operate::output::console::{Output, eprint};
@@ -190,10 +190,8 @@ impl WritableWait<'_> {
     }
 
     fn listener(&self) -> ServerArgs {
-        ServerArgs {
-            timeout: self.server.timeout.min(CALL_TIMEOUT),
-            ..self.server.clone()
-        }
+        let timeout = self.server.timeout.min(CALL_TIMEOUT);
+        self.server.with_timeout(timeout)
     }
 
     /// The process reads the state topic to its end before it responds.
@@ -203,8 +201,7 @@ impl WritableWait<'_> {
             only_progress: true,
         };
         let what = format!("mirror {}", self.mirror);
-        let server = Server::connect(&self.listener()).await?;
-        let response = server.call_checked(&what, &request).await?;
+        let response = self.listener().call(&what, &request).await?;
 
         let has_ours = |names: &[Arc<str>]| names.iter().any(|name| self.topics.contains(name));
         Ok(if has_ours(&response.becoming_writable) {
@@ -222,7 +219,7 @@ impl WritableWait<'_> {
         let describing = async {
             progress?;
             let gathered = gather(&self.listener(), Some(self.mirror)).await?;
-            let mut topics = Vec::from_iter(&find_mirror(&gathered, self.mirror)?.topics);
+            let mut topics = Vec::from_iter(&find_mirror(&gathered.mirrors, self.mirror)?.topics);
             topics.retain(|topic| self.topics.contains(&topic.topic_name));
             Ok(Delay::of_topics(&topics, self.clusters.names().source))
         };

@@ -28,7 +28,7 @@ use self::follow::{aborted_text, done_text, follow, phase_times, unknown_outcome
 use super::arguments::SwitchFlags;
 use super::cancel::Cancelled;
 use super::connection::findings::{self, CLUSTER_TIMEOUT};
-use super::connection::server::{OperateError, Server, ServerArgs};
+use super::connection::server::{OperateError, ServerArgs};
 use super::inspect::applications;
 use super::output::clusters::Clusters;
 use super::output::consent::Consent;
@@ -171,10 +171,6 @@ impl SwitchCommand<'_> {
         self.output.say(text)
     }
 
-    fn needs_consent(&self) -> bool {
-        self.consent != Consent::Waived
-    }
-
     /// Starts a new switch, unless the verdict has a blocker, the server rejects it, or the
     /// operator declines.
     async fn begin(&mut self, verdict: &SwitchVerdict) -> Result<Outcome, OperateError> {
@@ -294,10 +290,7 @@ impl SwitchCommand<'_> {
     }
 
     async fn split_warning(&self, moving: &[Arc<str>]) -> String {
-        let listener = ServerArgs {
-            timeout: CALL_TIMEOUT,
-            ..self.server.clone()
-        };
+        let listener = self.server.with_timeout(CALL_TIMEOUT);
         match applications::request(&listener, Some(self.mirror)).await {
             Ok(mirrors) => mirrors
                 .iter()
@@ -355,7 +348,7 @@ impl SwitchCommand<'_> {
 
         // The dry run found nothing to confirm. The real request is still sent, because a pair must
         // store every switch command in its state.
-        if self.needs_consent() {
+        if self.consent != Consent::Waived {
             result = self.send(Request::Switch).await?.switch;
             if is_running(&result) {
                 return self.announce_and_follow(&result, verdict).await;
@@ -568,24 +561,17 @@ impl SwitchCommand<'_> {
                 Request::DryRun | Request::Switch => 0,
             },
         };
-        let listener = ServerArgs {
-            timeout: CALL_TIMEOUT,
-            ..self.server.clone()
-        };
-        let server = Server::connect(&listener).await?;
+        let listener = self.server.with_timeout(CALL_TIMEOUT);
 
         let what = format!("mirror {}", self.mirror);
-        let response = server.call_checked(&what, &request).await?;
+        let response = listener.call(&what, &request).await?;
         if response.is_unprepared {
             return Ok(None);
         }
 
         let result = &response.switch;
         if !is_running(result) && result.topics.is_empty() && result.stopped.is_empty() {
-            return Err(OperateError::NoTopic {
-                mirror: self.mirror.to_owned(),
-                patterns: self.selection.quoted_patterns(),
-            });
+            return Err(OperateError::no_topic(self.mirror, &self.selection));
         }
         Ok(Some(response))
     }

@@ -16,7 +16,7 @@ use truemirror_wire::mirror_rpc::{
 
 pub(super) use self::text::halted;
 use crate::operate::change::TopicCommand;
-use crate::operate::connection::members::{MergedDescriptions, find_mirror};
+use crate::operate::connection::members::find_mirror;
 use crate::operate::connection::server::{OperateError, Server, decode_report};
 use crate::operate::output::show::state_of;
 
@@ -77,17 +77,10 @@ impl Forecast {
             _ => verdict.topic_losses.clone(),
         };
 
-        let described = MergedDescriptions {
-            mirrors: response.mirrors,
-            unresponsive: Vec::new(),
-        };
-        let mut topics = find_mirror(&described, mirror)?.topics.clone();
+        let mut topics = find_mirror(&response.mirrors, mirror)?.topics.clone();
         topics.retain(|topic| selection.contains(&topic.topic_name));
         if topics.is_empty() && losses.is_empty() {
-            return Err(OperateError::NoTopic {
-                mirror: (*mirror).to_owned(),
-                patterns: selection.quoted_patterns(),
-            });
+            return Err(OperateError::no_topic(mirror, selection));
         }
 
         let mut partitions = CountedPartitions::new();
