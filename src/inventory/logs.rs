@@ -58,17 +58,9 @@ pub async fn read_copies(
     partitions: &[TopicPartition],
     time_limit: Duration,
 ) -> Readings<TopicPartition, RangeInclusive<i64>> {
-    let reader = ClusterReader {
-        cluster: destination,
-        time_limit,
-    };
-    read(
-        reader,
-        partitions,
-        [LogStart, HighWatermark],
-        |[start, end]| start..=end,
-    )
-    .await
+    let kinds = [LogStart, HighWatermark];
+    let to_log = |[start, end]: [i64; 2]| start..=end;
+    read(destination, partitions, time_limit, kinds, to_log).await
 }
 
 pub async fn read_originals(
@@ -86,34 +78,30 @@ pub async fn read_originals(
         log_end,
     };
 
-    let reader = ClusterReader {
-        cluster: source,
-        time_limit,
-    };
-    read(reader, partitions, kinds, to_log).await
+    read(source, partitions, time_limit, kinds, to_log).await
 }
 
 /// Reads these `kinds` of offsets for each partition. Each leader has its own time limit, so an
 /// unresponsive broker affects only its own partitions.
 async fn read<const N: usize, L>(
-    reader: ClusterReader<'_>,
+    cluster: &Cluster,
     partitions: &[TopicPartition],
+    time_limit: Duration,
     kinds: [OffsetKind; N],
     to_log: fn([i64; N]) -> L,
 ) -> Readings<TopicPartition, L> {
-    let log_ends = LogEnds::new(
-        reader.cluster,
-        Lane::Control,
-        reader.request_timeout(),
-        kinds,
-    );
-    let deadline = Instant::now() + reader.time_limit;
+    let reader = ClusterReader {
+        cluster,
+        time_limit,
+    };
+    let log_ends = LogEnds::new(cluster, Lane::Control, reader.request_timeout(), kinds);
+    let deadline = Instant::now() + time_limit;
 
     // If this fails, the partitions still have no leader, and are reported as such.
-    timeout_at(deadline, find_leaders(reader.cluster, partitions))
+    timeout_at(deadline, find_leaders(cluster, partitions))
         .await
         .ok();
-    let leaders = by_leader(reader.cluster, partitions);
+    let leaders = by_leader(cluster, partitions);
 
     let mut requests = Vec::new();
     for (leader, led) in &leaders {
