@@ -2,8 +2,10 @@
 //! and truemirror processes. They are plain values without a connection. A `Seen` value is known,
 //! absent, or unknown with a cause.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::cluster::state_topic::listed_name;
@@ -44,6 +46,11 @@ impl ClusterFacts {
     /// All topics; `None` if they are unknown.
     pub fn metadata(&self) -> Option<&Metadata> {
         self.listing.value().map(Arc::as_ref)
+    }
+
+    /// The cluster's ACLs; `None` if it has no authorizer, or if they have not been read.
+    pub fn acls(&self) -> Option<&BTreeSet<AclRule>> {
+        self.access.value()?.acls.as_ref()
     }
 
     /// Returns the id of a topic; `None` if the cluster lacks the topic, or its topics are unknown.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_coordinator::{Handle, Pairing, ReadModel, Upstream};
-use truemirror_domain::side::BySide;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_inventory::ClusterReader;
 use truemirror_inventory::recreation::KnownLogs;
 use truemirror_kafka::cluster::Cluster;
@@ -49,5 +49,14 @@ impl Connections {
             source: of_pair.cloned().unwrap_or_default(),
             destination: self.states.clone(),
         }
+    }
+}
+
+/// Reads from both clusters concurrently.
+pub(crate) async fn read_both<F: Future>(mut read: impl FnMut(Side) -> F) -> BySide<F::Output> {
+    let (source, destination) = tokio::join!(read(Side::Source), read(Side::Destination));
+    BySide {
+        source,
+        destination,
     }
 }

@@ -3,6 +3,7 @@
 //! the facts so far, so a healthy mirror costs few requests.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use truemirror_inventory::TopicConfig;
 use truemirror_inventory::recreation::{KnownLogs, RecreationCheck};
 use truemirror_kafka::admin::effective;
 
-use super::connections::{Connections, Readers};
+use super::connections::{Connections, Readers, read_both};
 use super::logs::{read_groups, read_logs, read_positions};
 use super::own_records::count_own_records;
 use super::records::{read_expiry, read_writers};
@@ -253,16 +254,9 @@ impl<'r> DetailReader<'r> {
 
     async fn read_configs(
         &self,
-        wanted: BySide<Vec<TopicConfig>>,
+        mut wanted: BySide<Vec<TopicConfig>>,
     ) -> BySide<Readings<TopicConfig, i64>> {
-        let (source, destination) = tokio::join!(
-            self.readers.source.config_numbers(wanted.source),
-            self.readers.destination.config_numbers(wanted.destination),
-        );
-        BySide {
-            source,
-            destination,
-        }
+        read_both(|side| self.readers[side].config_numbers(take(&mut wanted[side]))).await
     }
 
     async fn read_authorizers(&self, survey: &TopicSurvey) -> BySide<Seen<Settings>> {
@@ -270,19 +264,11 @@ impl<'r> DetailReader<'r> {
             return BySide::from_fn(|_| Seen::NOT_ASKED);
         }
 
-        let (source, destination) = tokio::join!(
-            self.read_authorizer(Side::Source),
-            self.read_authorizer(Side::Destination)
-        );
-        BySide {
-            source,
-            destination,
-        }
+        read_both(|side| self.read_authorizer(side)).await
     }
 
     async fn read_authorizer(&self, side: Side) -> Seen<Settings> {
-        let access = self.facts.cluster(side).access.value();
-        match access.and_then(|access| access.acls.as_ref()) {
+        match self.facts.cluster(side).acls() {
             Some(rules) => self.readers[side].authorizer_settings(rules).await.into(),
             None => Seen::NOT_ASKED,
         }
@@ -298,7 +284,8 @@ impl<'r> DetailReader<'r> {
     async fn read_broker_configs(&self, survey: &TopicSurvey) -> BySide<Seen<Values>> {
         let are_compared = needs_broker_configs(&self.facts, &survey.moving);
         let may_lack_coordinator = !missing_coordinator_topics(&self.facts).is_empty();
-        let read = async |side: Side, is_needed: bool| {
+        let read = |side: Side| async move {
+            let is_needed = are_compared || (side == Side::Destination && may_lack_coordinator);
             if !is_needed {
                 return Seen::NOT_ASKED;
             }
@@ -306,14 +293,7 @@ impl<'r> DetailReader<'r> {
             configs.map(|configs| effective(&configs)).into()
         };
 
-        let (source, destination) = tokio::join!(
-            read(Side::Source, are_compared),
-            read(Side::Destination, are_compared || may_lack_coordinator)
-        );
-        BySide {
-            source,
-            destination,
-        }
+        read_both(read).await
     }
 
     async fn read_recreated_logs(&self, survey: &TopicSurvey) -> Readings<TopicPartition, bool> {

@@ -61,19 +61,16 @@ pub(super) async fn read_expiry(
         let retention_ms = retentions.require(&config_of(&partition)).copied();
         checks.push(async move {
             let time_limit = deadline.saturating_duration_since(Instant::now());
-            let checking = async {
-                has_expired(
-                    ClusterReader {
-                        time_limit,
-                        ..source
-                    },
-                    &partition,
-                    offsets.end,
-                    retention_ms?,
-                )
-                .await
+            let reader = ClusterReader {
+                time_limit,
+                ..source
             };
-            let outcome = checking.await;
+            let outcome = match retention_ms {
+                Ok(retention_ms) => {
+                    has_expired(reader, &partition, offsets.end, retention_ms).await
+                }
+                Err(cause) => Err(cause),
+            };
             (partition, outcome)
         });
     }

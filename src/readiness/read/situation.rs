@@ -15,7 +15,7 @@ use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_inventory::ClusterFacts;
 use truemirror_kafka::cluster::Topics;
 
-use super::connections::Connections;
+use super::connections::{Connections, read_both};
 use crate::depth::Depth;
 use crate::facts::situation::{Pair, PairedMirror, Setup, Situation};
 
@@ -116,7 +116,7 @@ impl Connections {
         time_limit: Duration,
     ) -> BySide<ClusterFacts> {
         let readers = self.readers(time_limit);
-        let read = async |side: Side, group| {
+        let read = |side: Side| async move {
             let topics = match depth {
                 Depth::Names => return readers[side].unasked(&self.names[side]),
                 Depth::Contact => Topics::Named(self.recorded_rescue_topics(setup, side)),
@@ -124,6 +124,9 @@ impl Connections {
                     Topics::All
                 }
             };
+            // Only a pair has truemirror processes at the source's site.
+            let has_processes = side == Side::Destination || self.pairing.is_some();
+            let group = has_processes.then_some(&setup.group);
             let facts = readers[side].facts(&self.names[side], topics, group).await;
             let contacts = self.contacts.as_ref();
             ClusterFacts {
@@ -132,16 +135,7 @@ impl Connections {
             }
         };
 
-        // Only a pair has truemirror processes at the source's site.
-        let source_group = self.pairing.is_some().then_some(&setup.group);
-        let (source, destination) = tokio::join!(
-            read(Side::Source, source_group),
-            read(Side::Destination, Some(&setup.group)),
-        );
-        BySide {
-            source,
-            destination,
-        }
+        read_both(read).await
     }
 
     fn recorded_rescue_topics(&self, setup: &Setup, side: Side) -> Vec<Arc<str>> {

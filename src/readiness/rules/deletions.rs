@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::gate::Destruction;
+use truemirror_domain::gate::{Clearance, Destruction};
 use truemirror_domain::side::Side;
 
 use super::words::{for_command, rest_notice};
@@ -58,4 +58,17 @@ pub(crate) fn judge_deletion(facts: &MirrorFacts<'_>, side: Side, topics: &[Arc<
             records: own_records,
         },
     }
+}
+
+/// Returns those of `topics` whose deletion the gate clears, or `None` if it clears none. Each
+/// topic comes with the number of records that only this copy has, if that is known.
+pub(crate) fn cleared_topics<T>(
+    topics: impl IntoIterator<Item = (T, Option<u64>)>,
+) -> Option<(Vec<T>, Clearance)> {
+    let cleared = topics.into_iter().filter_map(|(name, own_records)| {
+        let clearance = Destruction::AdvisedDeletion { own_records }.clearance()?;
+        Some((name, clearance))
+    });
+    let (names, clearances): (Vec<_>, Vec<_>) = cleared.unzip();
+    Some((names, *clearances.first()?))
 }

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::commands::{Commands, PromotionCause, Scope};
 use truemirror_domain::state_topic::switch::SwitchStep;
@@ -27,13 +26,9 @@ pub(crate) fn last_command(facts: &MirrorFacts<'_>) -> Option<LastCommand> {
     };
     let (kind, time_ms) = last_command_at(active, &records)?;
 
-    let clusters = BySide {
-        source: facts.source,
-        destination: facts.destination,
-    };
     Some(LastCommand {
         kind,
-        to: clusters[active].name().to_owned(),
+        to: facts.cluster(active).name().to_owned(),
         time: utc_time(time_ms),
     })
 }
@@ -47,11 +42,7 @@ fn active_side(facts: &MirrorFacts<'_>) -> Option<Side> {
         return Some(Side::Destination);
     }
 
-    match facts.plan?.new_topics {
-        Direction::Source => Some(Side::Source),
-        Direction::Destination => Some(Side::Destination),
-        Direction::Conflict | Direction::Open => None,
-    }
+    facts.plan?.new_topics.side()
 }
 
 /// Returns the last command of a one-way mirror, which does not record its commands. But when a

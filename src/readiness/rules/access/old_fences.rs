@@ -44,12 +44,7 @@ pub(crate) fn recorded_fences(
 /// Returns the `moving` topics that have an untracked write fence on the source. This is checked
 /// only if there are mirrors in both directions.
 pub(crate) fn unrecorded_fences(facts: &MirrorFacts<'_>, moving: &TopicNames) -> Vec<Arc<str>> {
-    let acls = facts
-        .source
-        .access
-        .value()
-        .and_then(|access| access.acls.as_ref());
-    let Some(acls) = acls.filter(|_| facts.pairing.is_some()) else {
+    let Some(acls) = facts.source.acls().filter(|_| facts.pairing.is_some()) else {
         return Vec::new();
     };
 

@@ -86,10 +86,7 @@ pub(crate) fn permission_findings(
 }
 
 fn hidden_users(facts: &MirrorFacts<'_>, access: BySide<&Access>) -> Option<Finding> {
-    let name = match side_with_hidden_users(access)? {
-        Side::Source => facts.source.name(),
-        Side::Destination => facts.destination.name(),
-    };
+    let name = facts.cluster(side_with_hidden_users(access)?).name();
     let text = format!(
         "application credentials were not checked: truemirror cannot list the users on {name}"
     );
@@ -226,10 +223,7 @@ fn compare_principals(
         .filter(|user| lacks_login(access, user))
         .map(|user| format!("User:{user}").into())
         .collect();
-    let own_principals = BySide {
-        source: facts.source.tools.own_principal(),
-        destination: facts.destination.tools.own_principal(),
-    };
+    let own_principals = BySide::from_fn(|side| facts.cluster(side).tools.own_principal());
     let ignored = &facts.setup.mirror.acls.ignore_principals;
 
     compare(&Facts {

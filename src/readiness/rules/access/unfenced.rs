@@ -1,6 +1,7 @@
 //! The readiness rule for mirrored topics that applications can still write to on the standby.
 //! It explains why the write fence is missing.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_domain::access::acls::Operation;
@@ -16,7 +17,8 @@ use crate::rules::topics::TopicSurvey;
 use crate::rules::words::in_words;
 use crate::verdict::{Finding, Severity};
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// In the order of their findings.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum MissingFenceCause {
     /// An ACL allows all users to write, or the ACLs do not distinguish truemirror from the
     /// producers.
@@ -40,36 +42,24 @@ pub(crate) fn unfenced_findings(facts: &MirrorFacts<'_>, survey: &TopicSurvey) -
     }
 
     let shares_policy = facts.is_local || facts.setup.fences_standby.is_some();
-    let rules = facts
-        .destination
-        .access
-        .value()
-        .and_then(|access| access.acls.as_ref());
+    let rules = facts.destination.acls();
     let Some(rules) = rules.filter(|_| shares_policy && facts.setup.mirror.policy.fence_standby)
     else {
         return Vec::new();
     };
 
     let acls = ClusterAcls::new(rules.clone());
-    let causes: Vec<_> = survey
-        .mirrored()
-        .into_iter()
-        .filter_map(|topic| Some((topic, missing_fence_cause(facts, &acls, topic)?)))
-        .collect();
+    let mut by_cause = BTreeMap::<_, Vec<_>>::new();
+    for topic in survey.mirrored() {
+        if let Some(cause) = missing_fence_cause(facts, &acls, topic) {
+            by_cause.entry(cause).or_default().push(Arc::clone(topic));
+        }
+    }
 
-    let findings = [
-        MissingFenceCause::UnnamedWriters,
-        MissingFenceCause::NoAcl,
-        MissingFenceCause::NoCommand,
-        MissingFenceCause::NoPermission,
-        MissingFenceCause::NotApplied,
-    ]
-    .map(|missing| {
-        let topics = causes.iter().filter(|(_, of_topic)| *of_topic == missing);
-        let topics: Vec<_> = topics.map(|(topic, _)| Arc::clone(topic)).collect();
-        (!topics.is_empty()).then(|| finding(facts, missing, &topics))
-    });
-    findings.into_iter().flatten().collect()
+    by_cause
+        .into_iter()
+        .map(|(cause, topics)| finding(facts, cause, &topics))
+        .collect()
 }
 
 /// The blocker if mirroring needs a fence that truemirror may not manage: its own, or one that a

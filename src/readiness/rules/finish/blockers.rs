@@ -12,7 +12,7 @@ use truemirror_domain::topics::read_only;
 
 use super::left_topics::left_topic_warnings;
 use super::old_logs::old_log_findings;
-use super::rescued::needed_records;
+use super::rescued::{needed_records, waiting_topics};
 use crate::facts::mirror::MirrorFacts;
 use crate::finish::FinishScope;
 use crate::rules::words::{for_command, in_words, rest_notice};
@@ -97,10 +97,7 @@ fn unread_acls(facts: &MirrorFacts<'_>, side: Side, due: &Finished) -> Option<Fi
 /// write to there.
 fn unwritable_topics(facts: &MirrorFacts<'_>, side: Side, due: &Finished) -> Vec<Finding> {
     let active = facts.cluster(side);
-    let acls = active
-        .access
-        .value()
-        .and_then(|access| access.acls.as_ref());
+    let acls = active.acls();
     let is_copy = |topic: &Arc<str>| {
         match side {
             Side::Source => facts.pair_record(topic),
@@ -137,10 +134,10 @@ fn unwritable_topics(facts: &MirrorFacts<'_>, side: Side, due: &Finished) -> Vec
 }
 
 fn waiting_rescue_topics(facts: &MirrorFacts<'_>, side: Side, due: &Finished) -> Option<Finding> {
-    let waiting = needed_records(facts, side, |topic| due.topics.contains_key(topic)).waiting();
+    let needed = needed_records(facts, side, |topic| due.topics.contains_key(topic));
     blocker(
         Code::RescueTopic,
-        &waiting,
+        &waiting_topics(&needed),
         &format!(
             "rescued records on {} have not been replayed yet",
             facts.cluster(side).name()

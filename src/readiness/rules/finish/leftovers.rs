@@ -11,7 +11,6 @@ use std::sync::Arc;
 use truemirror_coordinator::ReadModel;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::access::own_principals::ANONYMOUS;
-use truemirror_domain::gate::Destruction;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::finished::Finished;
@@ -25,8 +24,9 @@ use truemirror_domain::topics::write_fence::is_denial;
 use truemirror_inventory::ClusterFacts;
 use truemirror_kafka::cluster::tools::quoted;
 
-use super::rescued::needed_records;
+use super::rescued::{needed_records, waiting_topics};
 use crate::facts::mirror::MirrorFacts;
+use crate::rules::deletions::cleared_topics;
 use crate::rules::words::in_words;
 
 #[derive(Default)]
@@ -58,14 +58,8 @@ fn delete_topics(
     cluster: &ClusterFacts,
     topics: impl IntoIterator<Item = (Arc<str>, Option<u64>)>,
 ) -> Option<String> {
-    let cleared = topics.into_iter().filter_map(|(name, own_records)| {
-        Some((
-            name,
-            Destruction::AdvisedDeletion { own_records }.clearance()?,
-        ))
-    });
-    let (names, clearances): (Vec<_>, Vec<_>) = cleared.unzip();
-    Some(cluster.tools.delete_topics(&names, *clearances.first()?))
+    let (names, clearance) = cleared_topics(topics)?;
+    Some(cluster.tools.delete_topics(&names, clearance))
 }
 
 /// The command that deletes truemirror's own topics, which hold no application records.
@@ -83,11 +77,7 @@ fn delete_own_topics(cluster: &ClusterFacts, is_own: impl Fn(&str) -> bool) -> O
 }
 
 fn acls_of(cluster: &ClusterFacts) -> impl Iterator<Item = &AclRule> {
-    cluster
-        .access
-        .value()
-        .into_iter()
-        .flat_map(|access| access.acls.iter().flatten())
+    cluster.acls().into_iter().flatten()
 }
 
 pub(super) fn cleanup_script(facts: &MirrorFacts<'_>, finished: &Finished) -> String {
@@ -165,14 +155,11 @@ fn add_rescue_topics(
     let is_ours =
         |topic: &str| finished.has(topic) && facts.situation.selector.filter().matches(topic);
     let rescue = needed_records(facts, side, is_ours);
-    let waiting = rescue.waiting();
+    let waiting = waiting_topics(&rescue);
 
     let text =
         format!("Delete the rescue topics on {name}. Their records were replayed or dismissed.");
-    script.step(
-        &text,
-        Vec::from_iter(delete_topics(cluster, rescue.by_rescue_topic)),
-    );
+    script.step(&text, Vec::from_iter(delete_topics(cluster, rescue)));
     if !waiting.is_empty() {
         script.comment(&format!(
             "Keep these rescue topics on {name}, because they may not have been replayed: {}",

@@ -12,23 +12,15 @@ use truemirror_inventory::ClusterFacts;
 use crate::facts::mirror::MirrorFacts;
 use crate::rules::moves::rescue_topics::RescuedTopics;
 
-/// The rescue topics on one cluster.
-pub(crate) struct NeededRecords {
-    /// For each rescue topic, the number of records that have neither been replayed nor been
-    /// dismissed by an operator; `None` if that is unknown.
-    pub(crate) by_rescue_topic: BTreeMap<Arc<str>, Option<u64>>,
-}
+/// For each rescue topic on one cluster, the number of records that have neither been replayed nor
+/// been dismissed by an operator; `None` if that is unknown.
+pub(crate) type NeededRecords = BTreeMap<Arc<str>, Option<u64>>;
 
-impl NeededRecords {
-    /// Returns the rescue topics whose records may still be needed, including those that could not
-    /// be read.
-    pub(crate) fn waiting(&self) -> Vec<Arc<str>> {
-        let waiting = self
-            .by_rescue_topic
-            .iter()
-            .filter(|(_, records)| **records != Some(0));
-        waiting.map(|(name, _)| Arc::clone(name)).collect()
-    }
+/// Returns the rescue topics whose records may still be needed, including those that could not be
+/// read.
+pub(crate) fn waiting_topics(needed: &NeededRecords) -> Vec<Arc<str>> {
+    let waiting = needed.iter().filter(|(_, records)| **records != Some(0));
+    waiting.map(|(name, _)| Arc::clone(name)).collect()
 }
 
 pub(crate) fn listed_rescue_topics(
@@ -70,7 +62,5 @@ pub(crate) fn needed_records(
         (name, needed)
     });
 
-    NeededRecords {
-        by_rescue_topic: counts.collect(),
-    }
+    counts.collect()
 }

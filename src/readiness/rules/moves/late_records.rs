@@ -69,7 +69,7 @@ pub(crate) fn late_records_finding(
 }
 
 fn allowed_writers(facts: &MirrorFacts<'_>, topics: &[Arc<str>]) -> Option<String> {
-    let acls = ClusterAcls::new(facts.source.access.value()?.acls.clone()?);
+    let acls = ClusterAcls::new(facts.source.acls()?.clone());
     acls.writers_in_words(topics, facts.source.tools.own_principal().as_deref())
 }
 

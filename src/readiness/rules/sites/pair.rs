@@ -6,7 +6,6 @@ use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::recreate::OnDivergence;
 use truemirror_domain::failback::snapshot::{Direction, Link};
 use truemirror_domain::reasons::Code;
-use truemirror_domain::side::Side;
 
 use crate::facts::mirror::MirrorFacts;
 use crate::verdict::Finding;
@@ -62,11 +61,7 @@ pub(crate) fn pair_findings(facts: &MirrorFacts<'_>) -> Vec<Finding> {
 /// Returns the finding that says which cluster is active for new topics while both clusters have
 /// active topics.
 fn new_topics_finding(facts: &MirrorFacts<'_>) -> Option<Finding> {
-    let side = match facts.plan?.new_topics {
-        Direction::Source => Side::Source,
-        Direction::Destination => Side::Destination,
-        Direction::Conflict | Direction::Open => return None,
-    };
+    let side = facts.plan?.new_topics.side()?;
     let default = facts.cluster(side).name();
     let other = facts.cluster(side.other()).name();
 

@@ -60,7 +60,7 @@ pub(crate) fn deny_remedy(
     topics: &[Arc<str>],
 ) -> Option<String> {
     let cluster = facts.cluster(side);
-    let rules = cluster.access.value()?.acls.as_ref()?;
+    let rules = cluster.acls()?;
     let denials = Acls::new(
         rules
             .iter()

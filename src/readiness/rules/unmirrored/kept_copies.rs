@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::gate::{Clearance, Destruction};
+use truemirror_domain::gate::Clearance;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::unmirrored::{KeepReason, KeptCopy, Outlook, UnmirroredCause};
@@ -13,6 +13,7 @@ use truemirror_domain::topics::unmirrored::is_new_topic;
 use truemirror_kafka::cluster::tools::in_prose;
 
 use crate::facts::mirror::MirrorFacts;
+use crate::rules::deletions::cleared_topics;
 use crate::rules::words::{TOPICS_IN_COMMAND, group_list, in_words, rest_notice, topic_command};
 use crate::utc_time::utc_time;
 use crate::verdict::Finding;
@@ -134,7 +135,7 @@ impl KeptTopics {
     }
 
     /// Returns the topics that never expire, and that the operator may delete manually.
-    fn removable(&self) -> Vec<(&Arc<str>, Clearance)> {
+    fn removable(&self) -> Option<(Vec<&Arc<str>>, Clearance)> {
         let copies = self
             .deleted
             .iter()
@@ -151,14 +152,7 @@ impl KeptTopics {
         let unexpiring = copies
             .chain(old_records)
             .filter(|(_, outlook, _)| is_left_to_operator(outlook));
-        unexpiring
-            .filter_map(|(name, _, own_records)| {
-                Some((
-                    name,
-                    Destruction::AdvisedDeletion { own_records }.clearance()?,
-                ))
-            })
-            .collect()
+        cleared_topics(unexpiring.map(|(name, _, own_records)| (name, own_records)))
     }
 
     /// Returns the command that deletes the `removable` topics. It is also `None` while the source
@@ -169,8 +163,7 @@ impl KeptTopics {
             return None;
         }
 
-        let (names, clearances): (Vec<_>, Vec<_>) = self.removable().into_iter().unzip();
-        let clearance = *clearances.first()?;
+        let (names, clearance) = self.removable()?;
         let first_names = names.chunks(TOPICS_IN_COMMAND).next()?;
         let command = facts
             .destination
