@@ -17,9 +17,8 @@ use truemirror_domain::records::align::{
 };
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{LeaderEpoch, ProducerId, TopicPartition};
-use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
+use truemirror_kafka::offsets::log_ends::EndsError;
 use truemirror_kafka::records::isolation::IsolationLevel::{ReadCommitted, ReadUncommitted};
 use truemirror_kafka::records::reader::{ReadError, VisibleReader};
 use truemirror_kafka::records::tail::{proof_start, tail};
@@ -28,6 +27,7 @@ use truemirror_wire::empties::is_empty;
 use self::AlignError::Unreadable;
 use super::bounds::Bounds;
 use super::comparison::{DivergingRecords, LogComparison, Rules};
+use super::ends::offsets_of;
 use super::read_ends;
 use super::sides::Sides;
 use super::uncompared::{Uncompared, is_replaced, with_removed_stop};
@@ -578,15 +578,7 @@ impl Request {
     }
 
     async fn source_last_stable_offset(&self) -> Result<i64, AlignError> {
-        let log = &self.sides.source;
-        let kinds = [OffsetKind::LastStable];
-        let ends = LogEnds::new(
-            &log.cluster,
-            Lane::Compare,
-            log.options.request_timeout,
-            kinds,
-        );
-        let [stable] = ends.of(&log.partition).await?;
+        let [stable] = offsets_of(&self.sides.source, [OffsetKind::LastStable]).await?;
         Ok(stable)
     }
 

@@ -9,9 +9,10 @@ use truemirror_domain::types::TopicPartition;
 use truemirror_host::random::random;
 use truemirror_kafka::cluster::{Cluster, Lane, Topics};
 use truemirror_kafka::network::backoff::Backoff;
-use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LastStable, LogStart};
+use truemirror_kafka::offsets::OffsetKind::{self, HighWatermark, LastStable, LogStart};
 use truemirror_kafka::offsets::PartitionError;
-use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
+use truemirror_kafka::offsets::log_ends::{EndsError, EndsResult, LogEnds};
+use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::is_retriable_leader_error;
 
 use super::VerifyOptions;
@@ -79,4 +80,11 @@ fn is_retriable(error: &EndsError) -> bool {
         }
         _ => true,
     }
+}
+
+/// Reads offsets of one log from its leader.
+pub(super) async fn offsets_of<const N: usize>(log: &Log, kinds: [OffsetKind; N]) -> EndsResult<N> {
+    let timeout = log.options.request_timeout;
+    let ends = LogEnds::new(&log.cluster, Lane::Compare, timeout, kinds);
+    ends.of(&log.partition).await
 }

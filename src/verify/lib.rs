@@ -39,7 +39,7 @@ use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::{TopicId, TopicPartition};
 use truemirror_kafka::admin::{AdminError, Refusal, describe_configs, effective};
-use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Metadata, TopicMetadata, Topics};
+use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Metadata, Topics};
 use truemirror_kafka::network::errors::ConnectError;
 use truemirror_kafka::offsets::log_ends::EndsError;
 
@@ -183,29 +183,25 @@ pub async fn verify(
     progress: &Arc<Progress>,
 ) -> Result<VerifyReport, VerifyError> {
     let started = Instant::now();
-    let (source_topics, destination_topics) = tokio::try_join!(
+    let (source_listing, destination_listing) = tokio::try_join!(
         source.refresh(Topics::All),
         destination.refresh(Topics::All)
     )?;
-    let source_topics = selected_topics(&source_topics, is_selected);
-    let destination_topics = selected_topics(&destination_topics, is_selected);
+    let source_topics = selected_topics(&source_listing, is_selected);
+    let destination_topics = selected_topics(&destination_listing, is_selected);
 
-    let common_topics: Vec<Arc<str>> = source_topics
-        .keys()
-        .filter(|name| destination_topics.contains_key(*name))
-        .map(Arc::clone)
-        .collect();
+    let common_topics = Vec::from_iter(&source_topics & &destination_topics);
     let mut report = VerifyReport {
-        missing_topics: only_in(&source_topics, &destination_topics),
-        only_at_destination: only_in(&destination_topics, &source_topics),
+        missing_topics: Vec::from_iter(&source_topics - &destination_topics),
+        only_at_destination: Vec::from_iter(&destination_topics - &source_topics),
         ..VerifyReport::default()
     };
 
     let (compacted, notes) = compacted_topics(source, destination, &common_topics, options).await;
     report.notes = notes;
 
-    let destination_partitions = partitions_of(&destination_topics, &common_topics);
-    let source_partitions = partitions_of(&source_topics, &common_topics);
+    let destination_partitions = partitions_of(&destination_listing, &common_topics);
+    let source_partitions = partitions_of(&source_listing, &common_topics);
     let destination_ends = read_ends(destination, &destination_partitions, options).await;
     let source_ends = read_ends(source, &source_partitions, options).await;
 
@@ -215,18 +211,11 @@ pub async fn verify(
         .chain(&source_partitions)
         .collect();
     for partition in partitions {
-        let (Some(source_topic), Some(destination_topic)) = (
-            source_topics.get(&partition.topic),
-            destination_topics.get(&partition.topic),
-        ) else {
-            continue;
-        };
-
         let topics = BothTopics {
             source,
             destination,
-            source_id: source_topic.topic_id,
-            destination_id: destination_topic.topic_id,
+            source_id: source_listing.topic_id(&partition.topic),
+            destination_id: destination_listing.topic_id(&partition.topic),
         };
         let ids = BySide {
             source: topics.source_id,
@@ -261,8 +250,7 @@ pub async fn verify(
             compacted_below: sides.compacted_below(guarantees.is_some()),
             sides,
             guarantees: guarantees.unwrap_or_default(),
-            source_ends: ends.source,
-            destination_ends: ends.destination,
+            ends,
         };
         Progress::add(&progress.offsets, job.offsets());
         jobs.push_back(job);
@@ -293,31 +281,23 @@ pub async fn verify(
     Ok(report)
 }
 
-type TopicsByName<'a> = BTreeMap<Arc<str>, &'a TopicMetadata>;
-
-fn selected_topics<'a>(
-    metadata: &'a Metadata,
+fn selected_topics(
+    metadata: &Metadata,
     is_selected: &(dyn Fn(&str) -> bool + Send + Sync),
-) -> TopicsByName<'a> {
+) -> BTreeSet<Arc<str>> {
     let topics = metadata.topics.iter();
     topics
         .filter(|(name, topic)| !topic.is_internal && is_selected(name))
-        .map(|(name, topic)| (Arc::clone(name), topic))
+        .map(|(name, _)| Arc::clone(name))
         .collect()
 }
 
-fn only_in(topics: &TopicsByName<'_>, others: &TopicsByName<'_>) -> Vec<Arc<str>> {
-    let names = topics.keys().filter(|name| !others.contains_key(*name));
-    names.map(Arc::clone).collect()
-}
-
-fn partitions_of(topics: &TopicsByName<'_>, names: &[Arc<str>]) -> Vec<TopicPartition> {
+/// Returns the partitions that `listing` has of the named topics.
+pub fn partitions_of(listing: &Metadata, names: &[Arc<str>]) -> Vec<TopicPartition> {
     let mut partitions = Vec::new();
     for name in names {
-        let indexes = topics
-            .get(name)
-            .into_iter()
-            .flat_map(|topic| topic.partitions.keys());
+        let topic = listing.topics.get(name);
+        let indexes = topic.into_iter().flat_map(|topic| topic.partitions.keys());
         partitions.extend(indexes.map(|index| TopicPartition::new(name, *index)));
     }
     partitions

@@ -9,14 +9,15 @@ use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::append::unconfirmed::{
     MAX_OFFSETS, TailBatch, TailFinding, UnconfirmedOffsets, check_tail,
 };
-use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::offsets::OffsetKind;
-use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
+use truemirror_kafka::offsets::log_ends::EndsError;
 use truemirror_kafka::record_format::same_content;
 use truemirror_kafka::records::isolation::IsolationLevel::ReadCommitted;
 use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 use truemirror_wire::records::Record;
+
+use super::ends::offsets_of;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TailReadError {
@@ -85,13 +86,7 @@ pub async fn is_misplaced(
 /// most by which an append can be misplaced.
 async fn next_record(log: &Log, offset: i64) -> Result<Option<Record>, TailReadError> {
     let kinds = [OffsetKind::LogStart, OffsetKind::LastStable];
-    let ends = LogEnds::new(
-        &log.cluster,
-        Lane::Compare,
-        log.options.request_timeout,
-        kinds,
-    );
-    let [start, end] = ends.of(&log.partition).await?;
+    let [start, end] = offsets_of(log, kinds).await?;
 
     let range = offset.max(start)..offset.saturating_add(MAX_OFFSETS).min(end);
     let mut reader = log.read(range, ReadCommitted).sparing();

@@ -38,8 +38,7 @@ pub(super) struct PartitionCheck {
     pub(super) compacted_below: i64,
     /// Says which records compaction cannot have removed yet.
     pub(super) guarantees: Guarantees,
-    pub(super) source_ends: Ends,
-    pub(super) destination_ends: Ends,
+    pub(super) ends: BySide<Ends>,
 }
 
 /// The range to compare, and the differences that the ends of the logs already show.
@@ -100,12 +99,12 @@ impl Plan {
 impl PartitionCheck {
     fn ranges(&self) -> BySide<LogRange> {
         let source = LogRange {
-            start: self.source_ends.log_start,
-            end: self.source_ends.last_stable,
+            start: self.ends.source.log_start,
+            end: self.ends.source.last_stable,
         };
         let destination = LogRange {
-            start: self.destination_ends.log_start,
-            end: self.destination_ends.high_watermark,
+            start: self.ends.destination.log_start,
+            end: self.ends.destination.high_watermark,
         };
         BySide {
             source,
@@ -119,7 +118,7 @@ impl PartitionCheck {
 
     fn switch_note(&self) -> Option<String> {
         let offset = self.switched_at?;
-        let later = self.source_ends.high_watermark.saturating_sub(offset);
+        let later = self.ends.source.high_watermark.saturating_sub(offset);
 
         let mut note = format!("compared up to the switch at offset {offset}");
         if later > 0 {
@@ -176,10 +175,7 @@ impl PartitionCheck {
                     drop(counted);
                     restarts = restarts.saturating_add(1);
                     match self.sides.both_ends().await {
-                        Ok(ends) => {
-                            self.source_ends = ends.source;
-                            self.destination_ends = ends.destination;
-                        }
+                        Ok(ends) => self.ends = ends,
                         Err(error) => {
                             let reason = error.to_string();
                             report.outcome = Outcome::Unreadable { reason };
@@ -204,9 +200,10 @@ impl PartitionCheck {
         }
 
         let undecided = self
-            .source_ends
+            .ends
+            .source
             .high_watermark
-            .saturating_sub(self.source_ends.last_stable);
+            .saturating_sub(self.ends.source.last_stable);
         if undecided > 0 {
             report.notes.push(format!(
                 "the source has {undecided} offsets after its last stable offset, where a \
@@ -230,7 +227,7 @@ impl PartitionCheck {
         // records, which are not a difference. A committed read skips them. But it would end at an
         // open transaction, so it is used only if the range has none.
         let reads_committed = plan.range.start < self.common.written_by_clients_below()
-            && self.destination_ends.last_stable >= plan.range.end;
+            && self.ends.destination.last_stable >= plan.range.end;
         let isolation = if reads_committed {
             ReadCommitted
         } else {
@@ -277,7 +274,7 @@ impl PartitionCheck {
             });
         }
 
-        let ends = self.destination_ends;
+        let ends = self.ends.destination;
         if difference.is_none() && ends.last_stable < plan.range.end.min(ends.high_watermark) {
             difference = Some(Difference {
                 offset: Some(ends.last_stable),
@@ -338,10 +335,8 @@ impl PartitionCheck {
 
     /// True if consumers can read a record from at least one of the two logs.
     async fn has_records(&self) -> Result<bool, Unread> {
-        for (side, ends) in [
-            (Side::Source, self.source_ends),
-            (Side::Destination, self.destination_ends),
-        ] {
+        for side in Side::BOTH {
+            let ends = self.ends[side];
             let range = ends.log_start..self.up_to_switch(ends.last_stable).max(ends.log_start);
             if self
                 .sides

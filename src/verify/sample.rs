@@ -61,8 +61,7 @@ impl Sample {
             common: self.history.common,
             compacted_below: 0,
             guarantees: Guarantees::default(),
-            source_ends: ends.source,
-            destination_ends: ends.destination,
+            ends,
             sides,
         };
         let report = job.clone().run().await;

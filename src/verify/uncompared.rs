@@ -62,11 +62,9 @@ pub(super) async fn with_removed_stop(
         return Ok(common);
     }
 
-    let mut reader = sides.source.read(unshared, ReadUncommitted).sparing();
-    while let Some(batch) = reader.next().await.map_err(Unread::source)? {
-        if !batch.records.is_empty() {
-            return Ok(common);
-        }
+    let records = sides.first_records(Side::Source, unshared, ReadUncommitted);
+    if records.await?.is_some() {
+        return Ok(common);
     }
     Ok(CommonRecords {
         shared_end: removed.end,
@@ -128,17 +126,11 @@ impl<'a> Uncompared<'a> {
             return Ok(true);
         }
 
-        let reader = self
+        let older = self.range_from(0);
+        let records = self
             .sides
-            .destination
-            .read(self.range_from(0), ReadCommitted);
-        let mut reader = reader.sparing();
-        while let Some(batch) = reader.next().await.map_err(Unread::destination)? {
-            if !batch.records.is_empty() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+            .first_records(Side::Destination, older, ReadCommitted);
+        Ok(records.await?.is_some())
     }
 
     /// Returns the destination's offsets from `offset` up to the source's log start, but not beyond
