@@ -41,7 +41,6 @@ use std::sync::Arc;
 
 use truemirror_config::{Config, ConfigErrors, Mirror};
 use truemirror_coordinator::{ReadModel, TopicSelector};
-use truemirror_domain::side::BySide;
 use truemirror_host::boxed;
 use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
@@ -326,10 +325,7 @@ async fn check_copy(
 fn existing_topics(clusters: &MirrorClusters<'_>, existing: &Existing, report: &mut CheckReport) {
     let was_never_mirrored = |topic: &Arc<str>| {
         let id_on = |cluster: &Connected| cluster.listing.id_of(topic).unwrap_or_default();
-        let ids = BySide {
-            source: id_on(clusters.source),
-            destination: id_on(clusters.destination),
-        };
+        let ids = clusters.sides().map(id_on);
         clusters
             .upstream
             .was_never_mirrored(clusters.states, topic, ids)

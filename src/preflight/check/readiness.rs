@@ -12,7 +12,6 @@ use truemirror_coordinator::Pairing;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::reasons::Code;
 use truemirror_domain::reasons::rules::InCheck;
-use truemirror_domain::side::BySide;
 use truemirror_readiness::{Depth, Finding, Inspector, Measured, Process, Severity};
 
 use super::report::{CheckReport, CheckResult, some};
@@ -60,10 +59,7 @@ pub(super) async fn check(
     let inspector = Inspector::new(
         config,
         mirror,
-        BySide {
-            source: &clusters.source.cluster,
-            destination: &clusters.destination.cluster,
-        },
+        clusters.clients(),
         clusters.states,
         clusters.upstream,
         pairing,

@@ -108,10 +108,7 @@ pub(crate) async fn plan(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -
         };
         let subject = Subject {
             settings: &settings,
-            clusters: BySide {
-                source: &clusters.source.cluster,
-                destination,
-            },
+            clusters: clusters.clients(),
             name,
             topics,
             recorded: &Recorded::of(&earlier, name, topics),
@@ -262,7 +259,7 @@ fn removal_rows(
     if !obstacles.is_empty() {
         let obstacles: Vec<String> = obstacles
             .iter()
-            .map(|blocker| clusters.explain(blocker))
+            .map(|blocker| blocker.message(clusters.clients()))
             .collect();
         let obstacles = obstacles.join("; ");
         let message = format!(

@@ -6,10 +6,11 @@ use truemirror_domain::access::quotas::{QuotaChange, Quotas};
 use truemirror_domain::job_steps::quota_step;
 use truemirror_domain::side::BySide;
 use truemirror_domain::sync_scope::Selection;
+use truemirror_readiness::Finding;
 
 use super::rows::{Action, Row};
+use crate::survey::MirrorClusters;
 use crate::survey::acls::scope;
-use crate::survey::{Connected, MirrorClusters};
 
 const WHAT: &str = "client quota";
 
@@ -23,7 +24,7 @@ pub(super) async fn rows(clusters: &MirrorClusters<'_>, pairing: Option<&Pairing
         (Ok(Some(source)), Ok(Some(destination))) => {
             let source = match in_scope(clusters, pairing, source).await {
                 Ok(source) => source,
-                Err(row) => return vec![*row],
+                Err(error) => return vec![clusters.unknown(WHAT, &error)],
             };
             let client_id = &clusters.config.destination.connection.client_id;
             let references_of_others = clusters
@@ -61,21 +62,17 @@ async fn in_scope(
     clusters: &MirrorClusters<'_>,
     pairing: Option<&Pairing>,
     mut quotas: Quotas,
-) -> Result<Quotas, Box<Row>> {
+) -> Result<Quotas, Finding> {
     if clusters.mirror.acls.filter.selects_all_topics() {
         return Ok(quotas);
     }
 
-    let acls_of = async |cluster: &Connected| {
-        let acls = cluster.acls().await;
-        acls.map_err(|error| Box::new(clusters.unknown(WHAT, &error)))
-    };
-    let Some(source) = acls_of(clusters.source).await? else {
+    let Some(source) = clusters.source.acls().await? else {
         return Ok(quotas);
     };
     let acls = BySide {
         source,
-        destination: acls_of(clusters.destination).await?.unwrap_or_default(),
+        destination: clusters.destination.acls().await?.unwrap_or_default(),
     };
 
     let logins = BySide::default();

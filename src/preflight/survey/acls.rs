@@ -38,7 +38,8 @@ pub(crate) async fn plan_acls(
     pairing: Option<&Pairing>,
     rules: &BySide<BTreeSet<AclRule>>,
 ) -> AclPlan {
-    let logins = logins(clusters);
+    // truemirror's principals, as far as the configuration tells.
+    let logins = clusters.sides().map(|side| side.tools.own_principal());
     let scope = scope(clusters, pairing, rules, &logins);
     let mut changes = changes(clusters, pairing, &scope);
 
@@ -104,14 +105,6 @@ async fn protective_acls(
     protective
 }
 
-/// truemirror's principals, as far as the configuration tells.
-fn logins(clusters: &MirrorClusters<'_>) -> BySide<Option<String>> {
-    BySide {
-        source: clusters.source.tools.own_principal(),
-        destination: clusters.destination.tools.own_principal(),
-    }
-}
-
 /// The ACLs and quotas that the mirror may change.
 pub(crate) fn scope<'s>(
     clusters: &'s MirrorClusters<'_>,
@@ -124,10 +117,7 @@ pub(crate) fn scope<'s>(
     let paired = pairing.and_then(Pairing::acls);
     copied.extend(paired.into_iter().flat_map(|paired| paired.theirs));
 
-    let connected = BySide {
-        source: clusters.source,
-        destination: clusters.destination,
-    };
+    let connected = clusters.sides();
     let topics = KnownTopics {
         recorded: clusters.states.recorded_topics(&mirror),
         listed: connected.map(|cluster| cluster.listing.topics.keys().cloned().collect()),

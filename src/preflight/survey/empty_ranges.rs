@@ -24,7 +24,7 @@ use truemirror_kafka::offsets::log_ends::EndsError;
 use truemirror_kafka::offsets::times::look_up;
 use truemirror_kafka::records::cleaner::{compaction_lag, horizon};
 use truemirror_readiness::Finding;
-use truemirror_verify::{Ends, VerifyOptions, read_ends};
+use truemirror_verify::{Ends, VerifyOptions, partitions_of, read_ends};
 
 use super::samples::{self, Uncopied};
 use super::topics::{configs, with_tiered_copies};
@@ -98,8 +98,8 @@ pub(super) async fn uncopied_logs(
     topics: &[Arc<str>],
     deleted: &BTreeSet<Arc<str>>,
 ) -> UncopiedLogs {
-    let originals = partitions(clusters.source, topics);
-    let mut copied = partitions(clusters.destination, topics);
+    let originals = partitions_of(&clusters.source.listing, topics);
+    let mut copied = partitions_of(&clusters.destination.listing, topics);
     copied.retain(|name| !deleted.contains(&name.topic));
     let options = VerifyOptions {
         request_timeout: clusters.source.time_limit,
@@ -279,16 +279,6 @@ async fn percent_after_horizon(source: &Connected, topic: &Uncopied) -> Option<i
     };
     let behind = start..range.end;
     width(&behind).saturating_mul(100).checked_div(width(range))
-}
-
-fn partitions(connected: &Connected, topics: &[Arc<str>]) -> Vec<TopicPartition> {
-    let mut partitions = Vec::new();
-    for name in topics {
-        let topic = connected.listing.topics.get(name);
-        let indexes = topic.into_iter().flat_map(|topic| topic.partitions.keys());
-        partitions.extend(indexes.map(|index| TopicPartition::of(name, *index)));
-    }
-    partitions
 }
 
 /// Returns the state of a partition in truemirror's state topic. For a FAILED partition, returns

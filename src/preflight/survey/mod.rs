@@ -44,7 +44,6 @@ use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, TopicMetadata, To
 use truemirror_kafka::network::connect::ConnectError;
 use truemirror_kafka::network::connection::{Connection, RequestError};
 use truemirror_readiness::{Finding, Severity};
-use truemirror_removal as removal;
 use truemirror_wire::error_code::ErrorCode;
 
 /// A finding with which `run` would not work.
@@ -261,7 +260,18 @@ pub struct MirrorClusters<'p> {
     pub upstream: &'p Upstream,
 }
 
-impl MirrorClusters<'_> {
+impl<'p> MirrorClusters<'p> {
+    pub(crate) const fn sides(&self) -> BySide<&'p Connected> {
+        BySide {
+            source: self.source,
+            destination: self.destination,
+        }
+    }
+
+    pub(crate) fn clients(&self) -> BySide<&'p Cluster> {
+        self.sides().map(|side| &side.cluster)
+    }
+
     pub(crate) fn selector(&self) -> TopicSelector {
         TopicSelector::new(&self.mirror.name, &self.mirror.topics.filter)
             .with_states(self.states)
@@ -289,14 +299,5 @@ impl MirrorClusters<'_> {
         let begun_with = begun_with.as_deref().filter(|id| !id.is_empty());
         let text = another_source(id, self.mirror.source.cluster_id.as_deref(), begun_with)?;
         Some(blocker(Code::OtherSourceCluster, text, ""))
-    }
-
-    /// Describes what keeps a repair from deleting or truncating a diverged topic, with the command
-    /// that resolves it.
-    pub(crate) fn explain(&self, error: &removal::RepairBlocker) -> String {
-        error.message(BySide {
-            source: &self.source.cluster,
-            destination: &self.destination.cluster,
-        })
     }
 }

@@ -14,7 +14,6 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::planner::{Act, Plan, WaitCause};
 use truemirror_domain::reasons::Code;
 use truemirror_domain::seen::Seen;
-use truemirror_domain::side::BySide;
 use truemirror_domain::standing::{MirrorTopicState, Standing, TopicUsage};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::topics::cleaning::is_reserved;
@@ -516,14 +515,10 @@ async fn configs_of_both(
 /// If the mirror is part of a pair, loads all that is needed to decide which of the two mirrors
 /// replicates each topic.
 pub(crate) async fn pairing(clusters: &MirrorClusters<'_>) -> Option<Pairing> {
-    let clients = BySide {
-        source: &clusters.source.cluster,
-        destination: &clusters.destination.cluster,
-    };
     let pairing = Pairing::of(
         clusters.config,
         clusters.mirror,
-        clients,
+        clusters.clients(),
         clusters.states,
         clusters.upstream,
     )?;

@@ -107,18 +107,16 @@ pub(super) async fn rows(
 
     let is_needed = |group: &str| any_goes_back || groups.contains_key(group);
     let response = at_destination(clusters.destination, is_needed).await;
-    let AtDestination {
-        groups: mut destination_groups,
-        knows_shares,
-    } = match response {
-        Ok(response) => response,
+    let mut destination_groups = match response {
+        Ok(groups) => groups,
         Err(message) => {
             rows.push(clusters.note(WHAT, Action::Unknown, message));
             return rows;
         }
     };
 
-    if !knows_shares {
+    let mut brokers = clusters.destination.brokers.iter();
+    if !brokers.all(|(_, connection)| knows_share_groups(connection)) {
         for group in shares {
             if groups.remove(&group).is_some() {
                 let message = format!(
@@ -278,18 +276,10 @@ async fn at_source(clusters: &MirrorClusters<'_>, topics: &MirrorTopics) -> AtSo
     groups
 }
 
-/// Groups at the destination.
-struct AtDestination {
-    /// The groups that exist there.
-    groups: BTreeMap<Arc<str>, DestinationGroup>,
-    /// False if a broker is too old for share groups.
-    knows_shares: bool,
-}
-
 async fn at_destination(
     connected: &Connected,
     is_needed: impl Fn(&str) -> bool + Sync,
-) -> Result<AtDestination, String> {
+) -> Result<BTreeMap<Arc<str>, DestinationGroup>, String> {
     let (listed, active) = tokio::try_join!(
         read_all_groups(&connected.cluster, &is_needed, connected.time_limit),
         groups_with_members(&connected.cluster, connected.time_limit)
@@ -303,11 +293,7 @@ async fn at_destination(
         };
         (name, group)
     });
-    let mut brokers = connected.brokers.iter();
-    Ok(AtDestination {
-        groups: groups.collect(),
-        knows_shares: brokers.all(|(_, connection)| knows_share_groups(connection)),
-    })
+    Ok(groups.collect())
 }
 
 /// The row for one group; `None` if the destination already has all its offsets. A partition that
