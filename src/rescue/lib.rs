@@ -460,9 +460,10 @@ impl Rescue {
             partitions: parts.partitions,
             replication_factor: parts.replication_factor,
         };
+        let wanted = topic.wanted();
 
         let controller = write_cluster.controller().await?;
-        match topic.create(&controller, parts.request_timeout).await {
+        match wanted.create(&controller, parts.request_timeout).await {
             Ok(topic_id) if !topic_id.is_zero() => return Ok(topic_id),
             Ok(_) => {}
             Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}

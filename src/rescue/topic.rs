@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::topics::desired::MAX_MESSAGE_BYTES;
-use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::negotiation::{KnownBatchLimit, Negotiator, WantedTopic};
 use truemirror_kafka::admin::{AdminError, NewTopic};
 use truemirror_kafka::network::connection::Connection;
@@ -33,14 +32,6 @@ pub struct RescueTopic<'a> {
 }
 
 impl RescueTopic<'_> {
-    pub(crate) async fn create(
-        &self,
-        controller: &Connection,
-        timeout: Duration,
-    ) -> Result<TopicId, AdminError> {
-        self.wanted().create(controller, timeout).await
-    }
-
     /// Asks whether the destination would create the topic.
     pub async fn validate(
         &self,
@@ -58,7 +49,7 @@ impl RescueTopic<'_> {
     /// Returns the topic to create. A saved record is larger than it was in its topic: it has three
     /// more headers, and is not compressed. So the topic gets the largest `max.message.bytes` that
     /// the cluster accepts.
-    fn wanted(&self) -> WantedTopic {
+    pub(crate) fn wanted(&self) -> WantedTopic {
         let limit = (MAX_MESSAGE_BYTES.into(), LARGEST_BATCH.to_string().into());
         let configs = CONFIGS.map(|(key, value)| (key.into(), value.into()));
         WantedTopic::own(NewTopic {

@@ -257,10 +257,13 @@ impl PartitionReplay<'_, '_> {
             return;
         };
         let committed = sender.take_committed();
-        self.outcome.sent += committed.records;
+        let records = committed
+            .iter()
+            .map(|range| range.end.abs_diff(range.start));
+        self.outcome.sent += records.sum::<u64>();
         if let Some(watch) = &mut self.watch {
             let writer = Writer::Replay(sender.producer_id());
-            watch.replayed.add(writer, &committed.offsets);
+            watch.replayed.add(writer, &committed);
         }
     }
 

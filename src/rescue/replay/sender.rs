@@ -52,13 +52,6 @@ impl Session<'_> {
     }
 }
 
-/// The committed transactions of a [`Sender`].
-#[derive(Debug, Default)]
-pub(super) struct Committed {
-    pub(super) records: u64,
-    pub(super) offsets: Vec<Range<i64>>,
-}
-
 /// The open transaction.
 #[derive(Default)]
 struct Transaction {
@@ -75,7 +68,8 @@ pub(super) struct Sender<'s, 'r> {
     pub(super) origin: Option<&'s str>,
     batcher: Batcher,
     open: Transaction,
-    committed: Committed,
+    /// The offsets that the committed transactions have taken in the target partition.
+    committed: Vec<Range<i64>>,
 }
 
 impl<'s, 'r> Sender<'s, 'r> {
@@ -86,7 +80,7 @@ impl<'s, 'r> Sender<'s, 'r> {
             origin: None,
             batcher: Batcher::default(),
             open: Transaction::default(),
-            committed: Committed::default(),
+            committed: Vec::new(),
         }
     }
 
@@ -95,7 +89,7 @@ impl<'s, 'r> Sender<'s, 'r> {
     }
 
     /// Returns what has been committed since the last call.
-    pub(super) fn take_committed(&mut self) -> Committed {
+    pub(super) fn take_committed(&mut self) -> Vec<Range<i64>> {
         std::mem::take(&mut self.committed)
     }
 
@@ -150,10 +144,7 @@ impl<'s, 'r> Sender<'s, 'r> {
         });
         self.session.commit(step).await?;
 
-        for range in offsets {
-            self.committed.records += range.end.abs_diff(range.start);
-            self.committed.offsets.push(range);
-        }
+        self.committed.extend(offsets);
         Ok(())
     }
 
