@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use truemirror_domain::append::Effect;
 use truemirror_domain::side::Side;
@@ -221,6 +222,16 @@ impl Effects {
     pub(super) fn drop_requests(&mut self) {
         self.requests = Requests::default();
     }
+}
+
+/// Starts `work` as a task of its own. The returned future has its result, or `None` if it has
+/// panicked. Dropping that future aborts the task.
+pub(crate) fn spawn<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> impl Future<Output = Option<T>> {
+    let mut task = JoinSet::new();
+    task.spawn(work);
+    async move { task.join_next().await?.ok() }
 }
 
 #[cfg(test)]

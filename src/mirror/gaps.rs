@@ -198,11 +198,11 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
     let topic_id = cx.parts.destination.leaders().topic_id(&name.topic);
     if compare_topic_ids(mirrored_id, Some(topic_id), 0) != TopicIdentity::Same {
         // The destination topic has been deleted or replaced, so the empty records are gone.
-        partition.gap.set_own_end(OwnEnd::Unread);
+        partition.gap.own_end = OwnEnd::Unread;
         return partition.write_fill_stage(FillStage::None, cx, effects);
     }
 
-    match (partition.gap.own_end(), partition.destination.broker()) {
+    match (partition.gap.own_end, partition.destination.broker()) {
         (OwnEnd::Found { log_end, .. }, _) if log_end == end => {
             if partition.start_after_gap().is_none() {
                 partition.write_fill_stage(FillStage::None, cx, effects);
@@ -210,7 +210,7 @@ pub(super) fn advance_stop(partition: &mut Partition, cx: &Context, effects: &mu
         }
         (OwnEnd::Reading, _) | (_, None) => {}
         (_, Some(broker)) => {
-            partition.gap.set_own_end(OwnEnd::Reading);
+            partition.gap.own_end = OwnEnd::Reading;
             let range = partition.recorded.value().adopted_end.max(0)..end;
             let key = partition.key();
             let TimedCluster { cluster, timeout } = cx.destination();
@@ -291,5 +291,5 @@ pub(super) fn own_end_read(
             OwnEnd::Unread
         }
     };
-    partition.gap.set_own_end(own_end);
+    partition.gap.own_end = own_end;
 }

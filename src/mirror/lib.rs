@@ -744,7 +744,7 @@ impl Mirror {
                 partition.on(Event::RetryDue, cx, effects)
             }),
             Timer::EndDelay(key) => {
-                partitions.each(&[key], |partition| partition.source.set_delayed(false));
+                partitions.each(&[key], |partition| partition.source.is_delayed = false);
                 effects.schedule(key, PartitionAction::Fetch);
             }
             Timer::OldLeader(key, position_id) => {

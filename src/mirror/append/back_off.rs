@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use truemirror_domain::throughput::back_off::BackOff;
 use truemirror_domain::throughput::other_producers::Producers;
@@ -12,7 +11,7 @@ use truemirror_kafka::cluster::Lane;
 use truemirror_kafka::network::connection::Connection;
 
 use crate::context::Context;
-use crate::effects::{Effects, Timer};
+use crate::effects::{Effects, Timer, spawn};
 use crate::keys::LaneKey;
 use crate::response::{Produced, Response};
 use crate::timed_cluster::TimedCluster;
@@ -74,8 +73,7 @@ impl LaneBackOff {
 
         // The ping runs on a separate task. The mirror's own task also merges batches, and that
         // time would be counted as broker latency.
-        let mut task = JoinSet::new();
-        task.spawn(async move {
+        let task = spawn(async move {
             sleep(PAUSE).await;
             let connection = cluster.broker(key.broker, Lane::Probe).await.ok()?;
             let sent_at = Instant::now();
@@ -83,10 +81,7 @@ impl LaneBackOff {
             Some(sent_at.elapsed())
         });
 
-        effects.send(async move {
-            let took = task.join_next().await.and_then(Result::ok).flatten();
-            Response::Pinged(key, took)
-        });
+        effects.send(async move { Response::Pinged(key, task.await.flatten()) });
     }
 
     pub(super) fn pinged(&mut self, took: Option<Duration>) {

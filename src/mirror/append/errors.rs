@@ -9,14 +9,13 @@ use tracing::warn;
 use truemirror_domain::append::AppendFailure;
 use truemirror_domain::partition::{Cause, Event};
 use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::side::Side;
 use truemirror_domain::types::ProducerId;
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_kafka::records::log::Log;
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::context::Context;
 use crate::effects::Effects;
-use crate::offsets::READ_TIMEOUT;
 use crate::partition::Partition;
 use crate::response::PartitionResponse;
 
@@ -48,10 +47,8 @@ pub(crate) fn failed(
             return partition.on(Event::BarrierRejected { until }, cx, effects);
         }
         AppendFailure::ForeignWriter { expected, .. } => {
-            let topic_id = partition.destination_topic_id();
             let offset = *expected;
-            let log =
-                Log::new(&cx.parts.destination, &name, topic_id).with_retry_timeout(READ_TIMEOUT);
+            let log = partition.log(Side::Destination, cx);
             return effects.send_for(tag, async move {
                 let producer_id = log.writer_at(offset).await.ok().flatten();
                 PartitionResponse::ForeignWriter {

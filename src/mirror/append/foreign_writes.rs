@@ -4,12 +4,11 @@
 //! partition from starting, because its log end never stops moving.
 
 use truemirror_domain::append::{EndRead, is_of_truemirror};
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
-use truemirror_kafka::records::log::Log;
 
 use crate::context::Context;
 use crate::effects::Effects;
-use crate::offsets::READ_TIMEOUT;
 use crate::partition::Partition;
 use crate::response::{PartitionResponse, Response};
 
@@ -27,9 +26,8 @@ pub(crate) fn end_read(partition: &Partition, end: i64, cx: &Context, effects: &
         return;
     }
 
-    let (tag, name) = partition.target();
-    let topic_id = partition.destination_topic_id();
-    let log = Log::new(&cx.parts.destination, &name, topic_id).with_retry_timeout(READ_TIMEOUT);
+    let tag = partition.tag();
+    let log = partition.log(Side::Destination, cx);
     effects.send(async move {
         let writer = log.writer_at(offset).await.ok().flatten();
         let producer_id = writer.filter(|id| !is_of_truemirror(*id));
@@ -60,9 +58,8 @@ pub(crate) fn check_growth(
         return;
     };
 
-    let (tag, name) = partition.target();
-    let topic_id = partition.destination_topic_id();
-    let log = Log::new(&cx.parts.destination, &name, topic_id).with_retry_timeout(READ_TIMEOUT);
+    let tag = partition.tag();
+    let log = partition.log(Side::Destination, cx);
     effects.send(async move {
         let batch = log.batch_at(offset).await.ok().flatten();
         let of_client =

@@ -39,7 +39,7 @@ pub(super) struct ProduceLane {
     /// response. They come last, and only as fast as `back_off` allows. The oldest Fetch response
     /// is appended first, because its memory is freed only after its last batch.
     backlogs: BTreeSet<(u64, PartitionKey)>,
-    back_off: LaneBackOff,
+    pub(super) back_off: LaneBackOff,
     /// The connection's throttle time that `take_throttled` has already returned.
     throttled: Duration,
 }
@@ -70,14 +70,6 @@ impl ProduceLane {
 
     pub(super) fn losses(&self) -> u64 {
         self.losses
-    }
-
-    pub(super) fn back_off(&self) -> &LaneBackOff {
-        &self.back_off
-    }
-
-    pub(super) fn back_off_mut(&mut self) -> &mut LaneBackOff {
-        &mut self.back_off
     }
 
     /// The queued partitions that have no backlog.

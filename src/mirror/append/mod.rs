@@ -113,7 +113,7 @@ impl Appenders {
         let active = self
             .lanes
             .iter()
-            .filter(|(_, lane)| lane.back_off().is_active());
+            .filter(|(_, lane)| lane.back_off.is_active());
         active.map(|(key, _)| *key).collect()
     }
 
@@ -122,7 +122,7 @@ impl Appenders {
     pub(super) fn note_losses(&self, partition: &mut Partition, cx: &Context) {
         if let Some(key) = partition.lane(cx) {
             let losses = self.lanes.get(&key).map_or(0, ProduceLane::losses);
-            partition.destination.set_lane_losses(losses);
+            partition.destination.lane_losses = losses;
         }
     }
 
@@ -248,7 +248,7 @@ impl Appenders {
             if produced.backlog_bytes > 0 {
                 let broker = produced.lane.broker;
                 let producers = other_producers::search(&mut self.others, broker, cx, effects);
-                lane.back_off_mut().ended(&produced, producers, cx, effects);
+                lane.back_off.ended(&produced, producers, cx, effects);
             }
         }
         self.due.insert(produced.lane);
@@ -296,7 +296,7 @@ impl Appenders {
 
     pub(super) fn pinged(&mut self, key: LaneKey, took: Option<Duration>) {
         if let Some(lane) = self.lanes.get_mut(&key) {
-            lane.back_off_mut().pinged(took);
+            lane.back_off.pinged(took);
         }
     }
 

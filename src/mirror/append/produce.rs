@@ -70,7 +70,7 @@ pub(super) fn draft(
     let Jobs { joiner, encoder } = jobs;
     let broker = lane.key().broker;
     let now_ms = (cx.parts.wall_clock_ms)();
-    let backlog_bytes = request_bytes.min(lane.back_off().request_bytes(cx));
+    let backlog_bytes = request_bytes.min(lane.back_off.request_bytes(cx));
     let append_permission = cx.ownership.append_permission();
     // A broker validates every record, so the time that fillers take depends on their number, not
     // their size.
@@ -188,7 +188,7 @@ fn may_use(lane: &ProduceLane, partition: &mut Partition, effects: &mut Effects)
 
     // An overlapping partition has just read the end of the leader's log, so an earlier loss of its
     // connection is harmless.
-    if !is_overlapping && partition.destination.lane_losses() != lane.losses() {
+    if !is_overlapping && partition.destination.lane_losses != lane.losses() {
         partition.drive(effects, AppendMachine::leader_moved);
         return false;
     }

@@ -29,24 +29,18 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 type ByBroker<T> = FxHashMap<BrokerId, Vec<T>>;
 
 #[derive(Debug)]
-struct EndQuery {
+struct Query {
     tag: Tag,
     partition: TopicPartition,
     leader_epoch: LeaderEpoch,
-}
-
-#[derive(Debug)]
-struct ProducerQuery {
-    tag: Tag,
-    partition: TopicPartition,
     producer_id: ProducerId,
 }
 
 /// The requests that are not sent yet.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    ends: ByBroker<EndQuery>,
-    producers: ByBroker<ProducerQuery>,
+    ends: ByBroker<Query>,
+    producers: ByBroker<Query>,
     /// Brokers with a request for high watermarks in flight.
     reading_watermarks: HashSet<BrokerId>,
 }
@@ -69,21 +63,16 @@ impl Reads {
             return partition.drive(effects, AppendMachine::read_failed);
         };
 
-        if *effect == Effect::ReadEnd {
-            let query = EndQuery {
-                tag,
-                partition: name,
-                leader_epoch,
-            };
-            self.ends.entry(broker).or_default().push(query);
-        } else {
-            let query = ProducerQuery {
-                tag,
-                partition: name,
-                producer_id: partition.machine().producer_id(),
-            };
-            self.producers.entry(broker).or_default().push(query);
-        }
+        let queries = match effect {
+            Effect::ReadEnd => &mut self.ends,
+            _ => &mut self.producers,
+        };
+        queries.entry(broker).or_default().push(Query {
+            tag,
+            partition: name,
+            leader_epoch,
+            producer_id: partition.machine().producer_id(),
+        });
     }
 
     pub(crate) fn send(&mut self, cx: &Context, effects: &mut Effects) {
@@ -177,7 +166,7 @@ pub(crate) fn log_end_read(
 async fn read_ends(
     cluster: Cluster,
     broker: BrokerId,
-    queries: Vec<EndQuery>,
+    queries: Vec<Query>,
     timeout: Duration,
 ) -> Response {
     let (tags, partitions): (Vec<_>, Vec<_>) = queries
@@ -213,7 +202,7 @@ async fn read_ends(
 async fn read_producers(
     cluster: Cluster,
     broker: BrokerId,
-    queries: Vec<ProducerQuery>,
+    queries: Vec<Query>,
     timeout: Duration,
 ) -> Response {
     let (producers, partitions): (Vec<_>, Vec<_>) = queries

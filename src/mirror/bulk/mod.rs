@@ -15,7 +15,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{info, warn};
 use truemirror_domain::fill::FillStage;
@@ -28,7 +27,7 @@ pub(super) use self::batches::{FrontAction, prepare_front, refused};
 use self::check::{Candidate, check, known_blocker};
 pub(super) use self::encoder::Encoder;
 use super::context::Context;
-use super::effects::{Effects, PartitionAction};
+use super::effects::{Effects, PartitionAction, spawn};
 use super::keys::{PartitionKey, Tag};
 use super::offsets::READ_TIMEOUT;
 use super::partition::{Partition, Partitions};
@@ -402,15 +401,13 @@ fn start_scan(
 
     // The scan runs on a separate task, because the mirror's task must not wait while batches are
     // decompressed.
-    let mut task = JoinSet::new();
-    task.spawn(async move {
+    let task = spawn(async move {
         let scan = first_filler(&cluster, &name, topic_id, broker, range, timeout);
         Box::pin(scan).await.map_err(BulkRequestError::failed)
     });
 
     effects.send(async move {
-        let result = task.join_next().await.and_then(Result::ok);
-        let result = result.unwrap_or(Err(BulkRequestError::ScanEnded));
+        let result = task.await.unwrap_or(Err(BulkRequestError::ScanEnded));
         let clean_end = result.map(|scan| match scan {
             Scan::Clean => end,
             Scan::FillerAt(offset) | Scan::ReadUpTo(offset) => offset,

@@ -5,7 +5,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 use truemirror_domain::partition::Cause;
@@ -15,7 +14,7 @@ use truemirror_kafka::record_format::log_records;
 use truemirror_verify::{LogRange, Outcome, PartitionReport, Sample, VerifyOptions};
 
 use crate::context::Context;
-use crate::effects::{Effects, TICK};
+use crate::effects::{Effects, TICK, spawn};
 use crate::keys::Tag;
 use crate::partition::{Partition, Partitions};
 use crate::response::Response;
@@ -150,11 +149,10 @@ fn compare(partition: &Partition, offsets: Range<i64>, cx: &Context, effects: &m
 
     // This runs in a task of its own, because the mirror's task must not wait while records are
     // decompressed and compared.
-    let mut task = JoinSet::new();
+    let task = spawn(sample.compare());
     let tag = partition.tag();
-    task.spawn(sample.compare());
     effects.send(async move {
-        let report = task.join_next().await.and_then(Result::ok);
+        let report = task.await;
         Response::Verified {
             tag,
             offsets,

@@ -10,10 +10,10 @@ use tracing::debug;
 use truemirror_domain::append::AppendMachine;
 use truemirror_domain::partition::{Cause, Event, SourceEnds};
 use truemirror_domain::reasons::{Code, Reason};
+use truemirror_domain::side::Side;
 use truemirror_domain::types::LeaderEpoch;
 use truemirror_kafka::records::fetcher::Fetched;
 use truemirror_kafka::records::isolation::IsolationLevel;
-use truemirror_kafka::records::log::Log;
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::fillers::has_fillers;
 
@@ -24,7 +24,7 @@ use crate::context::Context;
 use crate::effects::{Effects, PartitionAction};
 use crate::keys::FetcherKey;
 use crate::memory::Reservation;
-use crate::offsets::{READ_TIMEOUT, read_log};
+use crate::offsets::read_log;
 use crate::partition::Partition;
 use crate::response::PartitionResponse;
 use crate::timed_cluster::TimedCluster;
@@ -299,7 +299,7 @@ pub(super) fn check_progress(
     let undecided_end = partition.undecided().map(|undecided| undecided.end_offset);
     let readable = undecided_end.unwrap_or(ends.last_stable_offset);
     let is_owed =
-        readable > offset && !partition.source.is_delayed() && partition.machine().is_positioned();
+        readable > offset && !partition.source.is_delayed && partition.machine().is_positioned();
     let reading = partition.queue.reading_mut();
     if !is_owed || reading.offset != offset {
         return reading.may_be_silent();
@@ -309,11 +309,9 @@ pub(super) fn check_progress(
     // read_committed fetch never returns it. So use a separate reader, which can look past the last
     // stable offset.
     if reading.is_silent(ends.high_watermark > readable && undecided_end.is_none()) {
-        let (tag, name) = partition.target();
-        let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());
-        let mut reader = log
-            .with_retry_timeout(READ_TIMEOUT)
-            .read(offset..readable, IsolationLevel::ReadCommitted);
+        let tag = partition.tag();
+        let log = partition.log(Side::Source, cx);
+        let mut reader = log.read(offset..readable, IsolationLevel::ReadCommitted);
         effects.send_for(tag, async move {
             let end = match reader.next().await {
                 Ok(Some(batch)) => batch.base_offset.clamp(offset, readable),

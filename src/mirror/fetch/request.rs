@@ -49,7 +49,7 @@ pub(super) fn may_fetch(partition: &Partition, cx: &Context) -> bool {
 
     partition.machine().is_positioned()
         && partition.state().copies()
-        && !source.is_delayed()
+        && !source.is_delayed
         && queue.reading().blockage().is_none()
         && partition.undecided().is_none_or(is_before_end)
         // A partition that has dropped its queue because it cannot append does not fetch. The
@@ -65,7 +65,7 @@ pub(super) fn delay(partition: &mut Partition, effects: &mut Effects) {
 }
 
 pub(super) fn delay_by(pause: Duration, partition: &mut Partition, effects: &mut Effects) {
-    partition.source.set_delayed(true);
+    partition.source.is_delayed = true;
     effects.wake_in(pause, Timer::EndDelay(partition.key()));
 }
 

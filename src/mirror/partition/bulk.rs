@@ -121,7 +121,7 @@ impl Partition {
             .last()
             .unwrap_or_else(|| machine.acknowledged_end());
         let topic_identity =
-            compare_topic_ids(self.destination_topic_id, Some(current_topic_id), 0);
+            compare_topic_ids(self.topic_ids.destination, Some(current_topic_id), 0);
 
         let inputs = BulkInputs {
             now: Instant::now(),

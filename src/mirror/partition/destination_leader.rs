@@ -19,7 +19,7 @@ pub(crate) struct DestinationLeader {
     leader: Option<(BrokerId, LeaderEpoch)>,
     /// How often the lane had lost its connection when the partition last read the leader's log.
     /// After another loss, it must read the log again before it sends.
-    lane_losses: u64,
+    pub(crate) lane_losses: u64,
     /// This process has filled a hole in the partition with control batches. From then on, the
     /// batch before each further hole waits for the followers.
     has_holes: bool,
@@ -61,14 +61,6 @@ impl DestinationLeader {
 
     pub(crate) fn set_stuck_watermark(&mut self, cause: Option<StuckWatermark>) {
         self.stuck_watermark = cause.map(Box::new);
-    }
-
-    pub(crate) fn lane_losses(&self) -> u64 {
-        self.lane_losses
-    }
-
-    pub(crate) fn set_lane_losses(&mut self, losses: u64) {
-        self.lane_losses = losses;
     }
 
     pub(crate) fn has_holes(&self) -> bool {

@@ -43,7 +43,7 @@ pub(crate) enum OwnEnd {
 pub(crate) struct Gap {
     /// The result of the last lookup of consumer groups, and its time.
     reader: Option<Box<(Reader, Instant)>>,
-    own_end: OwnEnd,
+    pub(crate) own_end: OwnEnd,
 }
 
 impl Gap {
@@ -60,14 +60,6 @@ impl Gap {
     pub(crate) fn is_outdated(&self, now: Instant) -> bool {
         let known = self.reader.as_deref();
         known.is_some_and(|(_, at)| now.saturating_duration_since(*at) >= READERS_LAST)
-    }
-
-    pub(crate) fn own_end(&self) -> OwnEnd {
-        self.own_end
-    }
-
-    pub(crate) fn set_own_end(&mut self, own_end: OwnEnd) {
-        self.own_end = own_end;
     }
 }
 

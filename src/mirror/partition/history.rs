@@ -31,10 +31,7 @@ fn earlier_turns(cx: &Context) -> Earlier<'_> {
 
 impl Partition {
     pub(crate) fn topic_ids(&self) -> BySide<TopicId> {
-        BySide {
-            source: self.source_topic_id,
-            destination: self.destination_topic_id,
-        }
+        self.topic_ids
     }
 
     /// Returns the offsets that both logs share according to the newest turn. Turns are stored in
@@ -102,7 +99,7 @@ impl Partition {
     fn has_source_with_unintended_retention(&self, cx: &Context) -> bool {
         let source_model = cx.parts.upstream.model();
         source_model.is_some_and(|model| {
-            model.has_unintended_retention(&self.name.topic, self.source_topic_id)
+            model.has_unintended_retention(&self.name.topic, self.topic_ids.source)
         })
     }
 
@@ -200,7 +197,7 @@ impl Partition {
 
         let source_model = cx.parts.upstream.model();
         let noted =
-            source_model.and_then(|model| model.active_from(&self.name, self.source_topic_id));
+            source_model.and_then(|model| model.active_from(&self.name, self.topic_ids.source));
 
         // `noted` is the source's log start offset when it became the active cluster, from its
         // state topic. If that is unknown and the source may have been the standby, assume that its
@@ -283,7 +280,7 @@ impl Partition {
 
         // Without topic IDs, a topic cannot be told from a later topic of the same name, so no turn
         // is stored.
-        if self.source_topic_id.is_zero() || self.destination_topic_id.is_zero() {
+        if self.topic_ids.source.is_zero() || self.topic_ids.destination.is_zero() {
             write.history = None;
         }
     }

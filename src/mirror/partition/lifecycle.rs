@@ -51,7 +51,7 @@ impl Partition {
             recorded: &self.recorded,
             machine: &self.machine,
             topic: cx.topics.topics.get(&self.name.topic),
-            destination_topic_id: self.destination_topic_id,
+            destination_topic_id: self.topic_ids.destination,
             is_failure_outdated: self.is_failure_outdated(cx),
             may_start: cx.producer_expiration.is_some() && !cx.is_ending,
             fills_in_bulk: self.bulk.is_wanted(),
@@ -230,7 +230,7 @@ impl Partition {
 
         let topic = cx.parts.states.model().topic(&cx.name, &self.name.topic);
         let recorded_topic_id = topic.unwrap_or_default().destination_topic_id;
-        starts_from_scratch(recorded, self.destination_topic_id, recorded_topic_id)
+        starts_from_scratch(recorded, self.topic_ids.destination, recorded_topic_id)
     }
 
     /// Executes one effect. Dropping the queue or the append machine loses no record: nothing in

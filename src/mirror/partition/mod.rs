@@ -36,7 +36,7 @@ use truemirror_domain::partition::{
     State, Trim, Undecided,
 };
 use truemirror_domain::reasons::Reason;
-use truemirror_domain::side::BySide;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::state_topic::values::MirrorPartition;
 use truemirror_domain::throughput::hole_pace::HolePace;
@@ -44,6 +44,7 @@ use truemirror_domain::throughput::lag::UpToDate;
 use truemirror_domain::topics::desired::{TopicGate, TopicIdentity, compare_topic_ids};
 use truemirror_domain::types::{LeaderEpoch, TopicId, TopicPartition};
 use truemirror_host::random::random;
+use truemirror_kafka::records::log::Log;
 use truemirror_metrics::PartitionMetrics;
 
 pub(crate) use self::audience::{Audience, AudienceWatch};
@@ -62,6 +63,7 @@ pub(crate) use self::takeover::{BegunOrder, RecordsOrder, TakeoverOrder, Takeove
 use super::context::Context;
 use super::effects::Effects;
 use super::keys::{LaneKey, PartitionKey, Tag};
+use super::offsets::READ_TIMEOUT;
 use super::ownership::{AppendPermission, WritePermit, WritePermits};
 
 /// One mirrored partition.
@@ -72,8 +74,7 @@ use super::ownership::{AppendPermission, WritePermit, WritePermits};
 pub(crate) struct Partition {
     tag: Tag,
     name: TopicPartition,
-    source_topic_id: TopicId,
-    destination_topic_id: TopicId,
+    topic_ids: BySide<TopicId>,
     lifecycle: Lifecycle<Instant>,
     /// The partition's state in the state topic, and the pending writes to it.
     pub(crate) recorded: Recorded,
@@ -171,8 +172,7 @@ impl Partition {
         Self {
             tag: Tag { key, generation: 0 },
             name,
-            source_topic_id: topic_ids.source,
-            destination_topic_id: topic_ids.destination,
+            topic_ids,
             lifecycle: Lifecycle::new(random()),
             recorded: Recorded::default(),
             machine: AppendMachine::new(config),
@@ -239,15 +239,21 @@ impl Partition {
     }
 
     pub(crate) fn source_topic_id(&self) -> TopicId {
-        self.source_topic_id
+        self.topic_ids.source
     }
 
     pub(crate) fn destination_topic_id(&self) -> TopicId {
-        self.destination_topic_id
+        self.topic_ids.destination
     }
 
     pub(crate) fn lifecycle(&self) -> &Lifecycle<Instant> {
         &self.lifecycle
+    }
+
+    /// The partition's log on one side, for reads outside the fetchers.
+    pub(crate) fn log(&self, side: Side, cx: &Context) -> Log {
+        let cluster = cx.cluster(side).cluster;
+        Log::new(&cluster, &self.name, self.topic_ids[side]).with_retry_timeout(READ_TIMEOUT)
     }
 
     pub(crate) fn state(&self) -> &State<Instant> {
@@ -360,7 +366,7 @@ impl Partition {
         self.position_id = self.position_id.saturating_add(1);
         self.destination.take_refusal();
         self.logs.removed_below = None;
-        self.source.set_delayed(false);
+        self.source.is_delayed = false;
         self.queue = Queue::new(self.queue.cursor_epoch());
         self.bulk.end();
     }
@@ -502,7 +508,7 @@ impl Partition {
         let current_id = cx.parts.source.leaders().topic_id(&self.name.topic);
 
         !has_failed_for_good
-            && compare_topic_ids(self.source_topic_id, Some(current_id), 0) == TopicIdentity::Same
+            && compare_topic_ids(self.topic_ids.source, Some(current_id), 0) == TopicIdentity::Same
     }
 
     /// True if the partition is STOPPED, but an ACL still denies writes to its topic.

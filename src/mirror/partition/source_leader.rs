@@ -19,7 +19,7 @@ pub(crate) struct SourceLeader {
     /// records.
     unconfirmed_since: Option<Instant>,
     /// The partition is left out of the fetches for a moment.
-    is_delayed: bool,
+    pub(crate) is_delayed: bool,
     /// When the source last responded about this partition, either to a fetch or to a request that
     /// was sent while mirroring is being stopped. In a quiet session, any response of the leader
     /// counts.
@@ -63,10 +63,6 @@ impl SourceLeader {
         self.unconfirmed_since
     }
 
-    pub(crate) fn is_delayed(&self) -> bool {
-        self.is_delayed
-    }
-
     pub(crate) fn responded_at(&self) -> Instant {
         self.responded_at
     }
@@ -102,10 +98,6 @@ impl SourceLeader {
     /// the partition was waiting for this confirmation.
     pub(crate) fn confirm(&mut self, epoch: LeaderEpoch) -> bool {
         epoch == self.epoch && self.unconfirmed_since.take().is_some()
-    }
-
-    pub(crate) fn set_delayed(&mut self, is_delayed: bool) {
-        self.is_delayed = is_delayed;
     }
 
     pub(crate) fn responded(&mut self, now: Instant) {

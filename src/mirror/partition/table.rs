@@ -94,16 +94,12 @@ impl Partitions {
             if let Some(old) = self.by_key.swap_remove(key) {
                 *key = self.next_key;
                 self.next_key = self.next_key.saturating_add(1);
-                let topic_ids = BySide {
-                    source: old.source_topic_id,
-                    destination: old.destination_topic_id,
-                };
                 let config = old.machine.config().clone();
                 let partition = Partition {
                     due_since: old.due_since,
                     up_to_date: old.up_to_date,
                     progress: old.progress,
-                    ..Partition::new(*key, old.name, topic_ids, config, old.metrics)
+                    ..Partition::new(*key, old.name, old.topic_ids, config, old.metrics)
                 };
                 self.by_key.insert(*key, partition);
             }
@@ -177,10 +173,9 @@ impl Partitions {
             Partition::new(key, name, topic_ids, config, metrics)
         });
 
-        let is_replaced = partition.destination_topic_id != entry.destination_topic_id;
+        let is_replaced = partition.topic_ids.destination != entry.destination_topic_id;
         if !matches!(entry.gate, TopicGate::Failed { .. }) {
-            partition.source_topic_id = topic_ids.source;
-            partition.destination_topic_id = topic_ids.destination;
+            partition.topic_ids = topic_ids;
         }
         if let TopicGate::Held(hold) = entry.gate {
             partition.machine.limit_batch_bytes(hold.max_message_bytes);

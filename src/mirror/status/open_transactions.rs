@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use truemirror_domain::partition::{Event, HeldBack, State};
+use truemirror_domain::side::Side;
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::status::OpenTransaction;
-use truemirror_domain::types::{BrokerId, ProducerId, TopicId, TopicPartition};
+use truemirror_domain::types::{BrokerId, ProducerId, TopicPartition};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::offsets::describe_producers;
 use truemirror_kafka::records::log::Log;
@@ -37,8 +38,7 @@ pub(crate) struct OpenTransactions {
 /// A partition whose open transaction is to be looked up on the source.
 struct Query {
     tag: Tag,
-    partition: TopicPartition,
-    topic_id: TopicId,
+    log: Log,
     last_stable_offset: i64,
 }
 
@@ -101,8 +101,7 @@ impl OpenTransactions {
                 held.asked_at = Some(now);
                 by_broker.entry(broker).or_default().push(Query {
                     tag: partition.tag(),
-                    partition: partition.name().clone(),
-                    topic_id: partition.source_topic_id(),
+                    log: partition.log(Side::Source, cx),
                     last_stable_offset: held.last_stable_offset,
                 });
             }
@@ -145,7 +144,7 @@ pub(crate) fn open_transaction_read(
 async fn read(cluster: Cluster, broker: BrokerId, queries: Vec<Query>) -> Response {
     let partitions: Vec<_> = queries
         .iter()
-        .map(|query| query.partition.clone())
+        .map(|query| query.log.partition.clone())
         .collect();
     let producers = match cluster.broker(broker, Lane::Control).await {
         Ok(connection) => describe_producers(&connection, &partitions, READ_TIMEOUT)
@@ -166,7 +165,7 @@ async fn read(cluster: Cluster, broker: BrokerId, queries: Vec<Query>) -> Respon
                 producer_id: ProducerId(holder.producer_id.0),
                 producer_epoch: holder.producer_epoch,
                 start_offset,
-                started_at_ms: first_timestamp(&cluster, query).await.filter(|ms| *ms >= 0),
+                started_at_ms: first_timestamp(query).await.filter(|ms| *ms >= 0),
                 last_write_at_ms: Some(holder.last_timestamp).filter(|ms| *ms >= 0),
             };
             responses.push((tag, PartitionResponse::OpenTransaction(transaction)));
@@ -176,8 +175,7 @@ async fn read(cluster: Cluster, broker: BrokerId, queries: Vec<Query>) -> Respon
 }
 
 /// The time of the transaction's first record.
-async fn first_timestamp(cluster: &Cluster, query: Query) -> Option<i64> {
-    let log = Log::new(cluster, &query.partition, query.topic_id).with_retry_timeout(READ_TIMEOUT);
-    let batch = log.batch_at(query.last_stable_offset).await.ok()??;
+async fn first_timestamp(query: Query) -> Option<i64> {
+    let batch = query.log.batch_at(query.last_stable_offset).await.ok()??;
     Some(batch.records.first()?.timestamp)
 }

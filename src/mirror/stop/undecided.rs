@@ -11,12 +11,11 @@ use futures::FutureExt;
 use tracing::warn;
 use truemirror_domain::failover::source_liveness::RECORDS;
 use truemirror_domain::partition::{Event, GiveUpReason, Stop, Transactions, Undecided};
+use truemirror_domain::side::Side;
 use truemirror_kafka::records::isolation::IsolationLevel;
-use truemirror_kafka::records::log::Log;
 
 use crate::context::Context;
 use crate::effects::Effects;
-use crate::offsets::READ_TIMEOUT;
 use crate::partition::{Partition, UNKNOWN};
 use crate::response::PartitionResponse;
 
@@ -27,12 +26,10 @@ pub(crate) fn read_undecided(
     cx: &Context,
     effects: &mut Effects,
 ) {
-    let (tag, name) = partition.target();
+    let tag = partition.tag();
     let end_offset = range.end;
-    let log = Log::new(&cx.parts.source, &name, partition.source_topic_id());
-    let mut reader = log
-        .with_retry_timeout(READ_TIMEOUT)
-        .read(range, IsolationLevel::ReadUncommitted);
+    let log = partition.log(Side::Source, cx);
+    let mut reader = log.read(range, IsolationLevel::ReadUncommitted);
 
     let read = async move {
         let mut transactions = Transactions::default();

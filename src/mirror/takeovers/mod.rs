@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use truemirror_domain::fill::{FillStage, FillStrategy, Method};
@@ -27,7 +26,7 @@ use truemirror_takeover::{Content, Load, TAKEOVER_PARTITIONS, Takeover, Takeover
 
 use self::feed::{Feed, Source};
 use super::context::Context;
-use super::effects::{Effects, PartitionAction, Timer};
+use super::effects::{Effects, PartitionAction, Timer, spawn};
 use super::keys::PartitionKey;
 use super::memory::{Memory, Reservation};
 use super::partition::{BegunOrder, Partition, Partitions, RecordsOrder, TakeoverOrder};
@@ -411,12 +410,8 @@ impl Takeovers {
 
         // The takeover has a task of its own, because the mirror's task must not wait while batches
         // are copied or encoded again.
-        let mut task = JoinSet::new();
-        task.spawn(lead(takeover.clone(), loads, self.source.clone(), feeds));
-        effects.send(async move {
-            let outcomes = task.join_next().await.and_then(Result::ok);
-            Response::TakeoverEnded(outcomes.unwrap_or_default())
-        });
+        let task = spawn(lead(takeover.clone(), loads, self.source.clone(), feeds));
+        effects.send(async move { Response::TakeoverEnded(task.await.unwrap_or_default()) });
     }
 
     /// Called when a takeover has ended. Whatever the outcome, each of its partitions reads its log
@@ -506,10 +501,9 @@ impl Takeovers {
         }
 
         self.running = Some(Running::Tidy);
-        let mut task = JoinSet::new();
         let takeover = takeover.clone();
-        task.spawn(async move { takeover.tidy().await });
-        effects.send(async move { Response::Tidied(task.join_next().await.and_then(Result::ok)) });
+        let task = spawn(async move { takeover.tidy().await });
+        effects.send(async move { Response::Tidied(task.await) });
     }
 
     /// Called when a tidy has ended. `outcome` is `None` if its task panicked.
