@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
-use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
+use truemirror_domain::state_topic::notes::{NoteKind, kinds};
 use truemirror_domain::state_topic::retention::{RETENTION_MS, Retention};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::ConfigChange;
@@ -16,11 +16,10 @@ use super::model::ReadModel;
 
 impl ReadModel {
     pub fn source_retention(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Option<Retention> {
-        let note = self.note(&NoteKind::SourceRetention.of(mirror, topic))?;
-        note.value::<kinds::SourceRetention>().cloned()
+        self.note_value::<kinds::SourceRetention>(mirror, topic)
     }
 
-    /// Returns, for each topic, the mismatches in its [`Note::ConfigMismatches`].
+    /// Returns, for each topic, the mismatches in its `Note::ConfigMismatches`.
     pub fn config_mismatches(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, Vec<ConfigMismatch>> {
         let mut noted = self.note_values::<kinds::ConfigMismatches>(mirror);
         // An older version restarts mirroring of a topic without removing its recorded mismatches.
@@ -47,10 +46,8 @@ impl ReadModel {
     }
 
     fn mismatches_of(&self, mirror: &Arc<str>, topic: &Arc<str>) -> Vec<ConfigMismatch> {
-        match self.note(&NoteKind::ConfigMismatches.of(mirror, topic)) {
-            Some(Note::ConfigMismatches(mismatches)) => mismatches,
-            _ => Vec::new(),
-        }
+        self.note_value::<kinds::ConfigMismatches>(mirror, topic)
+            .unwrap_or_default()
     }
 
     /// True if a switch or failover has left this topic with a shorter retention than its source

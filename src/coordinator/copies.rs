@@ -101,8 +101,7 @@ impl ReadModel {
         topic: &Arc<str>,
         ids: BySide<TopicId>,
     ) -> bool {
-        let note = self.note(&NoteKind::LateStart.of(mirror, topic));
-        let start = note.as_ref().and_then(Note::value::<kinds::LateStart>);
+        let start = self.note_value::<kinds::LateStart>(mirror, topic);
         start.is_some_and(|start| start.is_about(ids))
     }
 

@@ -8,7 +8,7 @@ use truemirror_config::TopicFilter;
 use truemirror_domain::failback::pair_words::Names;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::state_topic::commands::{Commands, Scope};
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::kinds;
 use truemirror_domain::state_topic::switch::SwitchValue;
 use truemirror_domain::state_topic::values::TopicValue;
 
@@ -101,10 +101,7 @@ impl<'p> PairRecords<'p> {
     /// versions store none.
     pub fn recorded_filter(self, mirror: &Arc<str>) -> Option<TopicFilter> {
         let states = self.states_of(mirror)?;
-        let Note::Selection(selection) = states.note(&NoteKind::Selection.of_mirror(mirror))?
-        else {
-            return None;
-        };
+        let selection = states.mirror_note::<kinds::Selection>(mirror)?;
 
         let mut filter = TopicFilter::default();
         for pattern in &selection.include {

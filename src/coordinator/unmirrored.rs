@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use truemirror_domain::reasons::{Code, Reason, recover_command};
 use truemirror_domain::shard::Shard;
-use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
+use truemirror_domain::state_topic::notes::{NoteKind, kinds};
 use truemirror_domain::state_topic::unmirrored::{
     KeptCopy, OldRecords, Outlook, UnmirroredCause, Wipe,
 };
@@ -27,11 +27,7 @@ impl ReadModel {
         if self.is_finished(mirror, topic) {
             return Some(UnmirroredCause::Finished);
         }
-        Some(
-            self.note(&NoteKind::Unmirrored.of(mirror, topic))?
-                .value::<kinds::Unmirrored>()?
-                .cause,
-        )
+        Some(self.note_value::<kinds::Unmirrored>(mirror, topic)?.cause)
     }
 
     /// The topics that were deleted and recreated on the source, so that their copies still have
@@ -58,8 +54,8 @@ impl ReadModel {
         // Until the recreation is recorded, the stored `outlook` was decided for a topic that was
         // only deleted, and does not apply.
         let is_noted = self.unmirrored_cause(mirror, topic) == Some(UnmirroredCause::Recreated);
-        match self.note(&NoteKind::KeptCopy.of(mirror, topic)) {
-            Some(Note::KeptCopy(copy)) if is_noted => copy.outlook,
+        match self.note_value::<kinds::KeptCopy>(mirror, topic) {
+            Some(copy) if is_noted => copy.outlook,
             _ => Outlook::Unknown,
         }
     }
@@ -81,7 +77,7 @@ impl ReadModel {
     pub fn unreplaced_partitions(&self, mirror: &Arc<str>) -> BTreeSet<TopicPartition> {
         let mut partitions = BTreeSet::new();
         for topic in self.unmirrored_for(mirror, UnmirroredCause::Recreated) {
-            if let Some(Note::KeptCopy(copy)) = self.note(&NoteKind::KeptCopy.of(mirror, &topic))
+            if let Some(copy) = self.note_value::<kinds::KeptCopy>(mirror, &topic)
                 && copy.outlook.awaits_operator()
             {
                 // Every topic has partition 0, even if its copy has not been read yet.
@@ -110,10 +106,7 @@ impl ReadModel {
     }
 
     pub fn wipe(&self, mirror: &Arc<str>) -> Option<Wipe> {
-        match self.note(&NoteKind::SourceWiped.of_mirror(mirror))? {
-            Note::SourceWiped(wipe) => Some(wipe),
-            _ => None,
-        }
+        self.mirror_note::<kinds::SourceWiped>(mirror)
     }
 
     /// Like [`Self::listed_survivor`], but no topic counts while the source looks wiped.

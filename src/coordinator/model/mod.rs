@@ -87,6 +87,17 @@ fn shard_at(shards: &[FollowedShard], index: i32) -> Option<&FollowedShard> {
     shards.get(usize::try_from(index).ok()?)
 }
 
+/// The notes of one kind that any mirror has about a topic, each with the name of its mirror.
+fn notes_about<'s, Kind: NoteType<Value: 's>>(
+    shards: &'s [FollowedShard],
+    topic: &Arc<str>,
+) -> impl Iterator<Item = (Arc<str>, &'s Kind::Value)> {
+    shards
+        .iter()
+        .flat_map(|followed| followed.shown().notes_about(Kind::KIND, topic))
+        .filter_map(|(mirror, note)| Some((mirror, note.value::<Kind>()?)))
+}
+
 #[derive(Debug, Default)]
 struct Inner {
     topic: watch::Sender<Arc<str>>,
@@ -175,27 +186,16 @@ impl ReadModel {
     /// The first offset of a destination partition if mirroring skipped its older records
     /// (`mirror.topics.start`), according to the note of any mirror; otherwise 0.
     pub fn first_offset(&self, name: &TopicPartition, ids: BySide<TopicId>) -> i64 {
-        let shards = self.read();
-        let notes = shards.iter().flat_map(|followed| {
-            followed
-                .shown()
-                .notes_about(NoteKind::LateStart, &name.topic)
-        });
-        notes
-            .filter_map(|(_, note)| note.value::<kinds::LateStart>())
-            .map(|start| start.first_offset(name.partition, ids.source, ids.destination))
+        notes_about::<kinds::LateStart>(&self.read(), &name.topic)
+            .map(|(_, start)| start.first_offset(name.partition, ids.source, ids.destination))
             .max()
             .unwrap_or(0)
     }
 
     /// The notes about the compaction of a topic, by mirror. Includes deleted mirrors.
     pub(super) fn compactions(&self, topic: &Arc<str>) -> BTreeMap<Arc<str>, Compaction> {
-        let shards = self.read();
-        let notes = shards
-            .iter()
-            .flat_map(|followed| followed.shown().notes_about(NoteKind::Compacted, topic));
-        notes
-            .filter_map(|(mirror, note)| Some((mirror, note.value::<kinds::Compacted>()?.clone())))
+        notes_about::<kinds::Compacted>(&self.read(), topic)
+            .map(|(mirror, compaction)| (mirror, compaction.clone()))
             .collect()
     }
 
@@ -245,6 +245,23 @@ impl ReadModel {
         self.with_mirror_shard(&key.mirror, |shard| shard.note(key).cloned())?
     }
 
+    /// The value of a mirror's note about a topic.
+    pub fn note_value<Kind: NoteType>(
+        &self,
+        mirror: &Arc<str>,
+        topic: &Arc<str>,
+    ) -> Option<Kind::Value> {
+        let key = Kind::KIND.of(mirror, topic);
+        self.with_mirror_shard(mirror, |shard| shard.note(&key)?.value::<Kind>().cloned())?
+    }
+
+    /// The value of a note about a whole mirror.
+    pub fn mirror_note<Kind: NoteType>(&self, mirror: &Arc<str>) -> Option<Kind::Value> {
+        self.note(&Kind::KIND.of_mirror(mirror))?
+            .value::<Kind>()
+            .cloned()
+    }
+
     /// The topics of a mirror that have a note of this kind.
     pub fn noted_topics(&self, kind: NoteKind, mirror: &Arc<str>) -> BTreeSet<Arc<str>> {
         self.pick_notes(kind, mirror, |_| Some(&()))
@@ -287,8 +304,7 @@ impl ReadModel {
     /// For a stopped topic, the number of offsets that the source had when mirroring began, and
     /// that never reached the destination.
     pub fn never_copied(&self, mirror: &Arc<str>, topic: &Arc<str>) -> i64 {
-        let Some(Note::FirstEnds(first_ends)) = self.note(&NoteKind::FirstEnds.of(mirror, topic))
-        else {
+        let Some(first_ends) = self.note_value::<kinds::FirstEnds>(mirror, topic) else {
             return 0;
         };
 
@@ -360,8 +376,13 @@ impl ReadModel {
 
     /// Returns when the model [is loaded](Self::is_loaded). Cancel safe.
     pub async fn until_loaded(&self) {
+        self.until(|| self.is_loaded()).await;
+    }
+
+    /// Waits until `is_met` returns true. It is called at once, and again after each change.
+    pub async fn until(&self, is_met: impl Fn() -> bool) {
         let mut changes = self.watch();
-        while !self.is_loaded() && changes.changed().await.is_ok() {}
+        while !is_met() && changes.changed().await.is_ok() {}
     }
 
     /// State partitions whose high watermark the reader has not reached yet.

@@ -467,21 +467,13 @@ impl Pairing {
     }
 
     fn their_failover(&self, topic: &Arc<str>) -> Option<FailoverPoint> {
-        let key = NoteKind::FailoverTime.of(&self.names.pair, topic);
-        self.upstream
-            .model()?
-            .note(&key)?
-            .value::<kinds::FailoverTime>()
-            .cloned()
+        let there = self.upstream.model()?;
+        there.note_value::<kinds::FailoverTime>(&self.names.pair, topic)
     }
 
     fn their_stop(&self, topic: &Arc<str>) -> Option<FailoverNote> {
-        let key = NoteKind::Stop.of(&self.names.pair, topic);
-        self.upstream
-            .model()?
-            .note(&key)?
-            .value::<kinds::Stop>()
-            .cloned()
+        let there = self.upstream.model()?;
+        there.note_value::<kinds::Stop>(&self.names.pair, topic)
     }
 
     /// True while the opposite mirror's failover may still find our destination up, although that

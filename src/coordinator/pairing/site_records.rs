@@ -7,7 +7,7 @@ use std::sync::Arc;
 use truemirror_domain::failback::snapshot::Site;
 use truemirror_domain::old_records;
 use truemirror_domain::state_topic::commands::{Commands, Scope};
-use truemirror_domain::state_topic::notes::{Note, NoteKind};
+use truemirror_domain::state_topic::notes::{NoteKind, kinds};
 use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::switch::SwitchValue;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
@@ -53,13 +53,8 @@ impl<'m> SiteRecords<'m> {
 
     /// The ID that this site has stored for the other site's state topic.
     pub(super) fn other_state_topic(&self) -> Option<ShortId> {
-        match self
-            .model
-            .note(&NoteKind::OtherStateTopic.of_mirror(self.mirror))?
-        {
-            Note::OtherStateTopic(id) => Some(id),
-            _ => None,
-        }
+        self.model
+            .mirror_note::<kinds::OtherStateTopic>(self.mirror)
     }
 
     /// True if a planned switch, and not a failover, has stopped the topic.
