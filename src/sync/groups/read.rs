@@ -91,32 +91,17 @@ pub(super) async fn read_destination(
 ) -> BTreeMap<Arc<str>, DestinationGroup> {
     let limit = context.request_timeout;
     let responses = read_named(&context.destination, groups, shares, limit, stats).await;
+    stats.note_unread_groups(&context.destination, &responses);
 
     let mut at_destination = BTreeMap::new();
-    for (broker, response) in responses {
-        let response = match response {
-            Ok(response) => response,
-            Err(error) => {
-                let what = format!("groups of destination broker {broker}");
-                stats.unreached(&what, &error);
-                continue;
-            }
-        };
-
-        for (group, offsets) in response.offsets {
-            match offsets {
-                Ok(offsets) => {
-                    let described = DestinationGroup {
-                        coordinator: broker,
-                        offsets,
-                    };
-                    at_destination.insert(group, described);
-                }
-                Err(code) => {
-                    let what = format!("group {} on the destination", in_prose(&group));
-                    stats.of_group(&context.destination, &group, &what, code);
-                }
-            }
+    for (coordinator, response) in responses {
+        for (group, offsets) in response.unwrap_or_default().offsets {
+            let Ok(offsets) = offsets else { continue };
+            let described = DestinationGroup {
+                coordinator,
+                offsets,
+            };
+            at_destination.insert(group, described);
         }
     }
     at_destination

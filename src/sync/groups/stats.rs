@@ -8,10 +8,13 @@ use std::sync::Arc;
 use tracing::debug;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
+use truemirror_domain::types::BrokerId;
 use truemirror_kafka::cluster::Cluster;
 use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::listing::IncompleteListing;
-use truemirror_kafka::consumer_groups::offsets::{GroupCallError, is_retriable_group_error};
+use truemirror_kafka::consumer_groups::offsets::{
+    BrokerGroups, GroupCallError, is_retriable_group_error,
+};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::offsets::{DestinationGroup, Offsets};
@@ -208,6 +211,26 @@ impl RoundStats {
                 self.unreached("group coordinators", error)
             }
             Err(error) => self.note_retriable(format!("on {}, {error}", cluster.name())),
+        }
+    }
+
+    /// Notes the brokers and the groups whose offsets could not be read.
+    pub(super) fn note_unread_groups(
+        &mut self,
+        cluster: &Cluster,
+        responses: &[(BrokerId, Result<BrokerGroups, GroupCallError>)],
+    ) {
+        let side = cluster.side();
+        for (broker, response) in responses {
+            if let Err(error) = response {
+                self.unreached(&format!("groups of {side} broker {broker}"), error);
+            }
+            for (group, offsets) in response.iter().flat_map(|groups| &groups.offsets) {
+                if let Err(code) = offsets {
+                    let what = format!("group {} on the {side}", in_prose(group));
+                    self.of_group(cluster, group, &what, *code);
+                }
+            }
         }
     }
 

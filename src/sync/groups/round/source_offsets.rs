@@ -59,33 +59,22 @@ impl OffsetCopy {
             .extract_client_offsets(&self.context, &mut responses)
             .await;
 
+        stats.note_unread_groups(&self.context.source, &responses);
+
         let copied: HashSet<_> = copies.keys().collect();
         let model = self.context.states.model();
         let mirrored = LazyCell::new(|| model.unstopped_topics(&self.context.mirror));
 
         let mut at_source = OffsetsByGroup::new();
-        for (broker, response) in responses {
-            let response = match response {
-                Ok(response) => response,
-                Err(error) => {
-                    stats.unreached(&format!("groups of source broker {}", broker.0), &error);
-                    continue;
-                }
-            };
+        for (_, response) in responses {
+            let Ok(response) = response else { continue };
 
             stats.others += response.others;
             stats.unstable += response.unstable;
             self.shares.extend(response.shares);
 
             for (group, offsets) in response.offsets {
-                let mut offsets = match offsets {
-                    Ok(offsets) => offsets,
-                    Err(code) => {
-                        let what = format!("group {} on the source", in_prose(&group));
-                        stats.of_group(&self.context.source, &group, &what, code);
-                        continue;
-                    }
-                };
+                let Ok(mut offsets) = offsets else { continue };
 
                 // A group without any stable offsets may be about to commit its first ones in the
                 // mirrored topics, in a transaction that is still open.
