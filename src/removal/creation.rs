@@ -14,8 +14,8 @@ use truemirror_kafka::admin::negotiation::{KnownBatchLimit, Negotiator};
 use truemirror_kafka::admin::new_topics::NewCopy;
 use truemirror_kafka::admin::replication::choose_replication_factor;
 use truemirror_kafka::admin::{
-    AdminError, Configs, NewTopic, create_topic, describe_broker_configs, effective,
-    is_retriable_admin_error, to_be_copied, topic_configs,
+    Configs, NewTopic, create_topic, describe_broker_configs, effective, is_retriable_admin_error,
+    to_be_copied, topic_configs,
 };
 use truemirror_kafka::cluster::{Lane, Metadata, Topics};
 use truemirror_kafka::network::connection::Connection;
@@ -37,21 +37,12 @@ pub async fn may_create(
         replication_factor: 1,
         configs: Vec::new(),
     };
-    match validate(controller, &new_topic, timeout).await {
-        Ok(()) => Ok(true),
+    let validate_only = true;
+    match create_topic(controller, &new_topic, validate_only, timeout).await {
+        Ok(_) => Ok(true),
         Err(error) if error.code().is_none_or(is_retriable_admin_error) => Err(Unknown::of(error)),
         Err(error) => Ok(!is_denied(&error)),
     }
-}
-
-async fn validate(
-    controller: &Connection,
-    topic: &NewTopic,
-    timeout: Duration,
-) -> Result<(), AdminError> {
-    let validate_only = true;
-    create_topic(controller, topic, validate_only, timeout).await?;
-    Ok(())
 }
 
 /// Returns the reason why the topic could not be created again with its configs, if there is one.
