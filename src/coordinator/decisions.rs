@@ -58,17 +58,17 @@ macro_rules! decisions {
 
 decisions! {
     /// Returns the ACLs that the mirror has recorded as its own.
-    fn copied_acls_here(draft, mirror: Arc<str>) -> BTreeSet<AclRule> {
+    fn copied_acls_here(draft, mirror: &Arc<str>) -> BTreeSet<AclRule> {
         draft.copied_acls(mirror)
     }
 
     /// Records ACLs as the mirror's before it creates them. See `Draft::own_acls`.
-    fn own_acls(draft, mirror: Arc<str>, rules: Vec<AclRule>, time_ms: i64) -> Result<(), Refusal> {
+    fn own_acls(draft, mirror: &Arc<str>, rules: Vec<AclRule>, time_ms: i64) -> Result<(), Refusal> {
         draft.own_acls(mirror, rules, time_ms)
     }
 
     /// Removes the state records that mark these ACLs as the mirror's.
-    fn forget_acls(draft, mirror: Arc<str>, rules: Vec<AclRule>) -> () {
+    fn forget_acls(draft, mirror: &Arc<str>, rules: Vec<AclRule>) -> () {
         draft.forget_acls(mirror, rules)
     }
 
@@ -100,14 +100,14 @@ decisions! {
 
     /// Returns those of `topics` that are currently mirrored with config overrides. The response
     /// authorizes changes to their configs.
-    fn held_topics(draft, mirror: Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
+    fn held_topics(draft, mirror: &Arc<str>, topics: Vec<Arc<str>>) -> BTreeSet<Arc<str>> {
         topics.into_iter()
             .filter(|topic| draft.topic(mirror, topic).is_some_and(TopicValue::is_held))
             .collect()
     }
 
     /// Returns the state record of a topic. The response authorizes the caller to act on it.
-    fn topic_here(draft, mirror: Arc<str>, topic: Arc<str>) -> Option<TopicValue> {
+    fn topic_here(draft, mirror: &Arc<str>, topic: Arc<str>) -> Option<TopicValue> {
         draft.topic(mirror, &topic).cloned()
     }
 

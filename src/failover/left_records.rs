@@ -13,7 +13,6 @@ use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::forecast::Uncopied;
 use truemirror_domain::failover::observation::Observations;
 use truemirror_domain::failover::result::SourceTail;
-use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::failover::{Ending, FailoverNote, StoppedPartition};
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::topics::ending::is_gone;
@@ -273,10 +272,7 @@ async fn count_missing(
         mirror: &context.mirror,
         states: context.states.model(),
         pair_states: None,
-        clusters: BySide {
-            source: &context.source,
-            destination: &context.destination,
-        },
+        clusters: context.clusters(),
         destination_listing,
         has_process: true,
         observations: &Observations::new(),

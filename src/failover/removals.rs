@@ -326,10 +326,7 @@ fn to_response(context: &MirrorContext, topic_name: Arc<str>, removal: Removal) 
         end_offset: cut.end,
         records: to_i64(cut.records),
     });
-    let clusters = BySide {
-        source: &context.source,
-        destination: &context.destination,
-    };
+    let clusters = context.clusters();
     let obstacles = removal
         .obstacles
         .iter()

@@ -23,7 +23,6 @@ use tracing::debug;
 use truemirror_coordinator::Unavailable;
 use truemirror_domain::failover::epochs::{RAISING_LIMIT, not_raised_warnings};
 use truemirror_domain::state_topic::switch::{EpochRaising, SwitchOptions};
-use truemirror_domain::state_topic::values::Raise;
 use truemirror_sync::jobs::context::MirrorContext;
 use truemirror_sync::jobs::periodic::{Pause, Periodic, repeat};
 
@@ -112,7 +111,7 @@ impl EpochRaiser {
             return Some(Vec::new());
         }
 
-        let mut records = self.context.states.model().topics(&self.context.mirror);
+        let mut records = self.context.records();
         records.retain(|topic, _| topics.binary_search(topic).is_ok());
 
         let mut reasons = BTreeMap::new();
@@ -134,12 +133,6 @@ impl EpochRaiser {
     }
 }
 
-/// The work that is pending for a topic.
-enum EpochWork {
-    Raise,
-    RestoreOrder,
-}
-
 /// Raises the epochs of topics whose mirroring is being stopped. The elections reorder replicas, so
 /// it also restores the original replica orders.
 struct RaiseJob<'c> {
@@ -155,17 +148,13 @@ impl RaiseJob<'_> {
             return false;
         }
 
-        let work_by_topic = states.model().pick_topics(mirror, |record| {
-            let epochs = &record.leader_epochs;
-            if epochs.raise == Raise::Due {
-                return Some(EpochWork::Raise);
-            }
-            (!epochs.origins.is_empty()).then_some(EpochWork::RestoreOrder)
+        // A topic that is not due still has work if its replica order must be restored.
+        let topics = states.model().pick_topics(mirror, |record| {
+            let is_due = wanted::is_due(record);
+            (is_due || !record.leader_epochs.origins.is_empty()).then_some(is_due)
         });
-        work_by_topic.into_values().any(|work| match work {
-            EpochWork::Raise => true,
-            EpochWork::RestoreOrder => now >= self.next_restore,
-        })
+        let may_restore = now >= self.next_restore;
+        topics.into_values().any(|is_due| is_due || may_restore)
     }
 }
 

@@ -56,7 +56,7 @@ fn changed_epochs(context: &MirrorContext) -> Vec<(Arc<str>, EpochChange)> {
 
     let leaders = context.source.leaders();
     let mut changes = Vec::new();
-    for (topic, record) in context.states.model().topics(&context.mirror) {
+    for (topic, record) in context.records() {
         let Some(metadata) = leaders.topics.get(&topic) else {
             continue;
         };

@@ -17,7 +17,6 @@ use truemirror_kafka::cluster::tools::in_prose;
 use truemirror_kafka::consumer_groups::readers::{active_groups, members_in_words};
 use truemirror_kafka::offsets::OffsetKind::LogEnd;
 use truemirror_kafka::offsets::transactions;
-use truemirror_sync::access::denials::Denials;
 
 use super::context::Switcher;
 use super::ends::read_offsets;
@@ -112,11 +111,7 @@ impl Switcher {
     /// an active producer's principal, so the ACLs are the best hint at who is writing.
     async fn allowed_writers(&self, topics: &[Arc<str>]) -> Option<String> {
         let context = self.context();
-        let denials = Denials {
-            cluster: &context.source,
-            timeout: context.request_timeout,
-        };
-        let acls = denials.all_acls().await.ok()?;
+        let acls = context.source_denials().all_acls().await.ok()?;
 
         acls.writers_in_words(topics, context.source.tools().own_principal().as_deref())
     }

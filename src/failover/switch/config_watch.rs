@@ -94,14 +94,13 @@ impl ConfigWatch<'_> {
     /// Returns the mirrored topics that have config overrides, each with the version of its entry
     /// in the state topic. Returns none unless this process coordinates the mirror.
     fn held_topics(&self) -> BTreeMap<Arc<str>, i32> {
-        let MirrorContext { mirror, states, .. } = self.switcher.context();
-        if !states.coordinates(mirror) {
+        let context = self.switcher.context();
+        if !context.states.coordinates(&context.mirror) {
             return BTreeMap::new();
         }
 
-        states.model().pick_topics(mirror, |record| {
-            (record.is_copied() && record.is_held()).then_some(record.state_epoch)
-        })
+        context
+            .pick(|record| (record.is_copied() && record.is_held()).then_some(record.state_epoch))
     }
 
     /// Returns the topics to validate in this round: the new and changed ones, those that failed

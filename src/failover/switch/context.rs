@@ -105,9 +105,7 @@ impl Switcher {
     pub(super) fn needs_more_than_offsets(&self) -> bool {
         let context = self.context();
         let model = context.states.model();
-        let without_ids = model.pick_topics(&context.mirror, |record| {
-            record.source_topic_id.is_zero().then_some(())
-        });
+        let without_ids = context.pick(|record| record.source_topic_id.is_zero().then_some(()));
         !without_ids.is_empty()
             || !model
                 .noted_topics(NoteKind::Switched, &context.mirror)
@@ -152,11 +150,7 @@ impl Switcher {
                 .push(pattern)
                 .map_err(|error| RoundError::Failed(error.to_string()))?;
         }
-        let recorded = context
-            .states
-            .model()
-            .pick_topics(&context.mirror, |_| Some(()))
-            .into_keys();
+        let recorded = context.pick(|_| Some(())).into_keys();
         let selected = recorded
             .filter(|name| patterns.matches(name))
             .chain(options.names.clone())

@@ -13,12 +13,11 @@ impl Switcher {
     pub(super) async fn until_cancelled(&self, id: i32) {
         let context = self.context();
         let model = context.states.model();
-        let mut changes = model.watch();
         let is_cancelled = || {
             let switch = model.switch(&context.mirror);
             switch.is_some_and(|switch| (switch.id, switch.step) == (id, SwitchStep::GivingUp))
         };
-        while !is_cancelled() && changes.changed().await.is_ok() {}
+        model.until(is_cancelled).await;
     }
 
     /// Fails if the source's site has a newer command, as far as this process has read.

@@ -95,10 +95,7 @@ async fn written_by_clients(
     for (partition, offsets) in new_offsets {
         let destination_end = destination_ends.get(&partition);
         let source_is_ahead = destination_end.is_some_and(|end| *end < offsets.end);
-        let record = context
-            .states
-            .model()
-            .topic(&context.mirror, &partition.topic);
+        let record = context.record(&partition.topic);
         let topic_id = record.unwrap_or_default().source_topic_id;
 
         reads.push(async move {

@@ -50,7 +50,7 @@ impl Switcher {
         // fails the topics over during the switch, the switch must end without waiting for the
         // source.
         for topic in topics {
-            if let Some(record) = self.topic_record(topic) {
+            if let Some(record) = self.context().record(topic) {
                 check_topic(topic, &record)?;
             }
         }
@@ -76,7 +76,7 @@ impl Switcher {
             // dropped from the switch again, even if it turned out not to be mirrored at all. So
             // the switch waits until that is known. For a pair, the loop at the end of this
             // function does the waiting.
-            let has_record = self.topic_record(&topic).is_some();
+            let has_record = context.record(&topic).is_some();
             if !has_record && plan.is_some() {
                 continue;
             }
@@ -106,17 +106,12 @@ impl Switcher {
                         Act::Wait(WaitCause::ActiveHere | WaitCause::TheirTurn)
                     )
                 });
-                if self.topic_record(&topic).is_none() && !belongs_to_destination {
+                if context.record(&topic).is_none() && !belongs_to_destination {
                     partitions.not_begun.push(TopicPartition::of(&topic, 0));
                 }
             }
         }
         Ok(partitions)
-    }
-
-    fn topic_record(&self, topic: &Arc<str>) -> Option<TopicValue> {
-        let context = self.context();
-        context.states.model().topic(&context.mirror, topic)
     }
 
     async fn list_source(&self) -> Result<Arc<Metadata>, Event> {
@@ -145,7 +140,7 @@ impl Switcher {
         let is_new = |topic: &Arc<str>| {
             topics.binary_search(topic).is_err()
                 && matcher.matches(topic)
-                && !self.topic_record(topic).is_some_and(is_stopped)
+                && !self.context().record(topic).is_some_and(is_stopped)
         };
         self.check_refused_topics(source, is_new)?;
         self.check_directions(source, matcher)?;
@@ -242,7 +237,7 @@ impl Switcher {
         partitions: &mut SwitchPartitions,
     ) -> Result<(), Event> {
         let context = self.context();
-        let record = self.topic_record(topic);
+        let record = context.record(topic);
         let topic_id = record.as_ref().map(|record| record.source_topic_id);
         let topic_id = topic_id.unwrap_or_default();
 

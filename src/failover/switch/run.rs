@@ -562,10 +562,13 @@ impl<'s> SwitchRun<'s> {
         // stop.
         let deadline = compared_at + COMPARISON_LIFETIME;
         let switch = self.switch.clone();
-        let is_stopped = states
-            .stop_switch(mirror, switch, options, command, deadline)
-            .await?;
-        if !is_stopped {
+        let stopping = states.decide(mirror, move |draft, mirror| {
+            // After the deadline, for example because the process was frozen, nothing changes, and
+            // the comparison must be repeated.
+            Instant::now() <= deadline
+                && draft.stop_switch(mirror, switch.step, switch, options, command.as_ref())
+        });
+        if !stopping.await? {
             return Err(Interrupted::Outdated);
         }
 

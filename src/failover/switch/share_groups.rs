@@ -29,10 +29,7 @@ impl Switcher {
         // that are not synced.
         self.groups.as_ref()?;
 
-        let names = BySide {
-            source: self.source_name(),
-            destination: self.destination_name(),
-        };
+        let names = self.context().clusters().map(|cluster| cluster.name());
         match self.read_share_groups().await {
             Ok(groups) => repeats_warning(&groups, topics, names),
             Err(error) => Some(format!(

@@ -413,10 +413,7 @@ impl WriteFence {
     }
 
     fn denials(&self) -> Denials<'_> {
-        Denials {
-            cluster: &self.context.source,
-            timeout: self.context.request_timeout,
-        }
+        self.context.source_denials()
     }
 
     /// Fails unless the source's identity is confirmed, so that the ACLs of another cluster are

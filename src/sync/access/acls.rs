@@ -41,7 +41,6 @@ use truemirror_kafka::cluster::tools::Tools;
 use truemirror_kafka::network::connection::Connection;
 
 use crate::access::acl_error::{AclError, at_destination, is_certainly_not_created, remedy};
-use crate::access::denials::Denials;
 use crate::access::fences::StandbyFences;
 use crate::access::lockout_guard::{LockoutGuard, withhold_unasked};
 use crate::access::scope::{ScopeReading, read_acls};
@@ -199,8 +198,7 @@ impl AclCopy {
         let reading = ScopeReading::with_topics(&context, acls).await;
         let reading = reading.map_err(AclError::Round)?;
 
-        let mirror = Arc::clone(&context.mirror);
-        let recorded = context.states.copied_acls_here(mirror).await?;
+        let recorded = context.states.copied_acls_here(&context.mirror).await?;
         let returning = self.returning_acls().await?;
         let paired = self.rules_of_pair()?;
 
@@ -403,10 +401,7 @@ impl AclCopy {
         // Read the ACLs again after the state records. A fence's ACL is deleted before its state
         // record, so a fence that was just removed could otherwise look like an administrator's
         // ACL.
-        let denials = Denials {
-            cluster: &self.context.source,
-            timeout: self.context.request_timeout,
-        };
+        let denials = self.context.source_denials();
         let mut existing = denials.existing().await?;
         existing.extend(denials.existing_for_reads().await?);
         Ok(&existing - &fences)
@@ -450,8 +445,8 @@ impl AclCopy {
         if rules.is_empty() {
             return Ok(());
         }
-        let mirror = Arc::clone(&self.context.mirror);
-        Ok(self.context.states.forget_acls(mirror, rules).await?)
+        let MirrorContext { mirror, states, .. } = &self.context;
+        Ok(states.forget_acls(mirror, rules).await?)
     }
 
     async fn create(

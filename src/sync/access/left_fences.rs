@@ -16,7 +16,6 @@ use truemirror_domain::topics::read_only::rule;
 use truemirror_domain::topics::write_fence::is_taking_over;
 
 use super::acl_error::AclError;
-use super::denials::Denials;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 
@@ -55,10 +54,7 @@ pub async fn lift(context: &MirrorContext, mut topics: Vec<Arc<str>>) -> Result<
         return Ok(());
     };
     let destination = &pairing.names.destination;
-    let denials = Denials {
-        cluster: &context.destination,
-        timeout: context.request_timeout,
-    };
+    let denials = context.destination_denials();
 
     let existing = match denials.existing().await {
         Ok(existing) => existing,

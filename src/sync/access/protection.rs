@@ -131,6 +131,13 @@ impl MirrorContext {
         }
     }
 
+    pub const fn source_denials(&self) -> Denials<'_> {
+        Denials {
+            cluster: &self.source,
+            timeout: self.request_timeout,
+        }
+    }
+
     pub(crate) async fn access_on(&self, side: Side) -> Result<AccessControl, AclError> {
         let acls = self.reader(side).acls().await;
         self.access_control(side, acls).await
@@ -183,8 +190,8 @@ impl MirrorContext {
         if rules.is_empty() {
             return Ok(true);
         }
-        let mirror = Arc::clone(&self.mirror);
         let now_ms = (self.wall_clock_ms)();
-        Ok(self.states.own_acls(mirror, rules, now_ms).await?.is_ok())
+        let listing = self.states.own_acls(&self.mirror, rules, now_ms);
+        Ok(listing.await?.is_ok())
     }
 }

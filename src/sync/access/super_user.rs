@@ -119,9 +119,8 @@ impl MirrorContext {
 
         // The test ACL is listed in the state topic first, so that the next process removes it
         // after a crash.
-        let mirror = Arc::clone(&self.mirror);
         let rules = vec![rule.clone()];
-        let written = self.states.own_acls(mirror, rules, now_ms).await?;
+        let written = self.states.own_acls(&self.mirror, rules, now_ms).await?;
         if written.is_err() {
             return Err(retriable("the mirror is being deleted".to_owned()));
         }
@@ -214,8 +213,7 @@ impl MirrorContext {
 
     /// Removes test ACLs that an earlier process has left.
     pub(crate) async fn remove_left_probes(&self) -> Result<(), AclError> {
-        let mirror = Arc::clone(&self.mirror);
-        let owned = self.states.copied_acls_here(mirror).await?;
+        let owned = self.states.copied_acls_here(&self.mirror).await?;
         let left: Vec<AclRule> = owned.into_iter().filter(is_probe).collect();
         if left.is_empty() {
             return Ok(());
@@ -245,8 +243,8 @@ impl MirrorContext {
             Err(error) => return Err(at_destination(&self.destination, &error)),
         }
 
-        let mirror = Arc::clone(&self.mirror);
-        Ok(self.states.forget_acls(mirror, rules.to_vec()).await?)
+        let rules = rules.to_vec();
+        Ok(self.states.forget_acls(&self.mirror, rules).await?)
     }
 }
 

@@ -24,7 +24,7 @@ use truemirror_kafka::admin::{
 use truemirror_kafka::cluster::{Lane, Topics};
 use truemirror_kafka::network::connection::Connection;
 
-use crate::configs::alter::{RefusedChange, alter};
+use crate::configs::alter::alter;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::{Pause, Periodic, repeat};
 use crate::jobs::source_topics::is_same;
@@ -172,13 +172,9 @@ impl FillConfigs {
         .await;
         let altered = altered.map_err(message)?;
         for refused in &altered.refused {
-            let RefusedChange {
-                topic,
-                change,
-                refusal,
-            } = refused;
-            let (key, value) = change;
-            self.log_refusal(topic, &in_words(key, value.as_deref()), refusal);
+            let (key, value) = &refused.change;
+            let config = in_words(key, value.as_deref());
+            self.log_refusal(&refused.topic, &config, &refused.refusal);
         }
         for (topic, refusal) in &altered.failed {
             self.log_refusal(topic, "AlterConfigs", refusal);

@@ -246,7 +246,7 @@ impl ReportedJob for ConfigCopy {
     /// Runs one round. Returns `None` if no topic has config overrides, if only the retention was
     /// checked, or if the source is unreachable.
     async fn round(&mut self) -> Option<Result<(), RoundError>> {
-        let held = self.held_topics(self.context.states.model().topics(&self.context.mirror));
+        let held = self.held_topics(self.context.records());
 
         // Forget the topics that are paused or no longer mirrored, along with their rejected
         // configs.
@@ -731,12 +731,8 @@ impl ConfigCopy {
         // Once mirroring has stopped, a topic has its own configs again, and must not get those of
         // the source. So check the current state first.
         let names = changes.iter().map(|(topic, _)| Arc::clone(topic));
-        let held = self
-            .context
-            .states
-            .held_topics(Arc::clone(&mirror), names.collect())
-            .await
-            .map_err(|error| error.to_string())?;
+        let held = self.context.states.held_topics(&mirror, names.collect());
+        let held = held.await.map_err(|error| error.to_string())?;
         changes.retain(|(topic, _)| held.contains(topic));
 
         let altered = alter(

@@ -11,11 +11,11 @@ use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::consumer_groups::offsets::{Logs, logs};
 
 use super::commit_wait::CommitWait;
-use super::offsets::{DestinationGroup, Offsets, OffsetsByGroup, OurOffsets};
+use super::offsets::{DestinationGroup, Offsets, OffsetsByGroup, OurOffsets, commit_of};
+use super::read;
 use super::same_logs::{Mismatch, SameLogs};
 use super::scope::Scope;
 use super::stats::RoundStats;
-use super::{invalid_offsets, read};
 use crate::jobs::context::MirrorContext;
 
 /// The number of offsets that a group would read again if the source died now.
@@ -171,7 +171,7 @@ impl OffsetChoice<'_> {
                 // offset, because it would otherwise reset to the end and skip records.
                 Some(Mismatch::Differs) => {
                     let log_start = logs.get(name).map_or(0, |log| *log.start());
-                    *commit = invalid_offsets::commit_of(log_start);
+                    *commit = commit_of(log_start);
                     destination_offset(group, name).is_none()
                 }
                 // The logs could not be compared. Lowering the offset only repeats records, but

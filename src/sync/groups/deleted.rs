@@ -239,7 +239,7 @@ async fn remove(
     let mirrored = removable
         .keys()
         .filter_map(|name| {
-            let record = context.states.model().topic(&context.mirror, &name.topic);
+            let record = context.record(&name.topic);
             let record = record.filter(TopicValue::is_copied)?;
             Some((Arc::clone(&name.topic), topic_ids(&record)))
         })

@@ -31,7 +31,7 @@ use truemirror_kafka::consumer_groups::offsets::{
 };
 use truemirror_wire::error_code::ErrorCode;
 
-use super::offsets::{COMMITS_AT_ONCE, Offsets, OffsetsByGroup, by_topic};
+use super::offsets::{COMMITS_AT_ONCE, Offsets, OffsetsByGroup, by_topic, commit_of};
 use super::read::read_destination;
 use super::records::{Change, RoundRecords};
 use super::stats::RoundStats;
@@ -103,9 +103,7 @@ impl Rewind {
                 (None, _) => None,
             };
             if let Some(offset) = offset {
-                let metadata = "".into();
-                self.consumer_offsets
-                    .insert(name, Committed { offset, metadata });
+                self.consumer_offsets.insert(name, commit_of(offset));
             }
         }
     }
@@ -146,13 +144,6 @@ impl Rewind {
     }
 }
 
-/// Returns true while truemirror repairs the topic. It is too early to rewind its groups then,
-/// because they can still read the records that are about to be removed.
-fn is_being_repaired(context: &MirrorContext, topic: &Arc<str>) -> bool {
-    let record = context.states.model().topic(&context.mirror, topic);
-    record.is_some_and(|record| record.recreating.is_some())
-}
-
 /// Returns true if mirroring of the topic has stopped, and truemirror now leaves its consumer
 /// offsets to the clients. That is not yet so while new source partitions are being mirrored before
 /// the stop, because the final offset sync is still to come.
@@ -168,7 +159,9 @@ pub(super) fn due(
     records: &GroupRecords,
 ) -> BTreeMap<Arc<str>, OffsetsByPartition> {
     let mut topics = inherited_topics(records);
-    topics.retain(|topic, _| !is_being_repaired(context, topic));
+    // It is too early to rewind groups during a repair, because they can still read the records
+    // that are about to be removed.
+    topics.retain(|topic, _| !context.is_recreating(topic));
     topics
 }
 
@@ -247,7 +240,7 @@ pub(super) async fn leave_to_offset_sync(
 /// Returns the groups that must be rewound, except in topics that are still being repaired.
 fn rewinds(context: &MirrorContext, records: &GroupRecords) -> Vec<Rewind> {
     all_recorded_offsets(records)
-        .filter(|(topic, _, own)| !own.limits.is_empty() && !is_being_repaired(context, topic))
+        .filter(|(topic, _, own)| !own.limits.is_empty() && !context.is_recreating(topic))
         .map(|(topic, group, own)| Rewind {
             topic: Arc::clone(topic),
             group: Arc::clone(group),
@@ -275,32 +268,23 @@ async fn read_groups(
     )
     .await;
     stats.note_coverage(&context.destination, &listing.coverage);
+    stats.note_unread_groups(&context.destination, &listing.by_broker);
 
     let mut by_name = BTreeMap::new();
     for (broker, response) in listing.by_broker {
-        let response = response.unwrap_or_else(|error| {
-            stats.unreached(&format!("groups of destination broker {broker}"), &error);
-            Default::default()
-        });
+        let response = response.unwrap_or_default();
         for (name, offsets) in response.offsets {
-            match offsets {
-                Ok(offsets) => {
-                    let group = Group {
-                        coordinator: broker,
-                        kind: if response.shares.contains(&name) {
-                            GroupKind::Share
-                        } else {
-                            GroupKind::Consumer
-                        },
-                        offsets,
-                    };
-                    by_name.insert(name, group);
-                }
-                Err(code) => {
-                    let what = format!("group {} on the destination", in_prose(&name));
-                    stats.of_group(&context.destination, &name, &what, code);
-                }
-            }
+            let Ok(offsets) = offsets else { continue };
+            let group = Group {
+                coordinator: broker,
+                kind: if response.shares.contains(&name) {
+                    GroupKind::Share
+                } else {
+                    GroupKind::Consumer
+                },
+                offsets,
+            };
+            by_name.insert(name, group);
         }
     }
 
@@ -513,7 +497,7 @@ fn is_settled(
              records there that the destination no longer has; truemirror cannot rewind it",
             in_prose(group)
         );
-        let record = context.states.model().topic(mirror, topic);
+        let record = context.record(topic);
         // A group with members rejects the commit. After a failover those may be dead members whose
         // sessions are about to expire, so a retry is worthwhile. But once consumers have resumed,
         // a retry would succeed only at their next shutdown, and that rewind would come as a

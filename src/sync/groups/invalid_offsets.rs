@@ -17,19 +17,12 @@ use truemirror_kafka::consumer_groups::offsets::logs;
 
 use super::commit::commit;
 use super::inherited::take_over;
-use super::offsets::{Copies, Offsets, OffsetsByGroup, OurOffsets};
+use super::offsets::{Copies, Offsets, OffsetsByGroup, OurOffsets, commit_of};
 use super::read::read_destination;
 use super::records::RoundRecords;
 use super::stats::RoundStats;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
-
-pub(super) fn commit_of(offset: i64) -> Committed {
-    Committed {
-        offset,
-        metadata: "".into(),
-    }
-}
 
 /// Returns the partitions of `topic` that are in `copies`.
 fn partitions_of<'c>(

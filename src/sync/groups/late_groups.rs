@@ -26,8 +26,7 @@ use truemirror_kafka::consumer_groups::listing::{groups_with_members, read_all_g
 use truemirror_kafka::consumer_groups::offsets::{Committed, logs};
 
 use super::commit::commit;
-use super::invalid_offsets::commit_of;
-use super::offsets::{DestinationGroup, OffsetsByGroup, OurOffsets, by_topic};
+use super::offsets::{DestinationGroup, OffsetsByGroup, OurOffsets, by_topic, commit_of};
 use super::read::read_destination;
 use super::records::{Change, RoundRecords};
 use super::same_logs::{LastRecordCheck, Mismatch, compare_all, log_at};

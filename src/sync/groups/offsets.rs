@@ -43,6 +43,13 @@ pub(super) struct DestinationGroup {
 /// The partitions whose consumer offsets are synced, each with the ID of its destination topic.
 pub(super) type Copies = BTreeMap<TopicPartition, TopicId>;
 
+pub(super) fn commit_of(offset: i64) -> Committed {
+    Committed {
+        offset,
+        metadata: "".into(),
+    }
+}
+
 /// The offsets of a group by topic.
 pub(super) fn by_topic(offsets: &Offsets) -> BTreeMap<Arc<str>, TopicOffsets> {
     let mut topics: BTreeMap<Arc<str>, TopicOffsets> = BTreeMap::new();

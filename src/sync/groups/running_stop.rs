@@ -48,10 +48,8 @@ impl RunningStop {
 
     /// Checks in the state topic whether a stop is in progress, and updates the earlier topics.
     pub(super) fn follow(&mut self, context: &MirrorContext) {
-        let model = context.states.model();
-        let stopped = model.pick_topics(&context.mirror, |topic| {
-            (topic.desired == DesiredState::Stopped).then(|| is_given_back(topic))
-        });
+        let stopped = context
+            .pick(|topic| (topic.desired == DesiredState::Stopped).then(|| is_given_back(topic)));
 
         self.is_over = stopped.values().all(|is_given_back| *is_given_back);
         if self.is_over {

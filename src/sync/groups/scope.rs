@@ -29,9 +29,7 @@ impl Scope {
     /// Returns the partitions that are in this scope, given the current state of the mirror.
     pub(super) fn copies(&self, context: &MirrorContext) -> Copies {
         let model = context.states.model();
-        let topics = model.pick_topics(&context.mirror, |topic| {
-            Some((topic.desired, topic.destination_topic_id))
-        });
+        let topics = context.pick(|topic| Some((topic.desired, topic.destination_topic_id)));
 
         let mut copies = Copies::new();
         for (key, value) in model.partitions_of(&context.mirror) {

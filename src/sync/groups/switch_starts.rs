@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use truemirror_coordinator::Earlier;
 use truemirror_domain::gate::Destruction;
 use truemirror_domain::names::abridged;
 use truemirror_domain::side::BySide;
@@ -13,10 +12,10 @@ use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::offsets::OffsetKind::LogStart;
 use truemirror_kafka::offsets::log_ends::LogEnds;
 
-use super::invalid_offsets::commit_of;
-use super::offsets::{Copies, OffsetsByGroup};
+use super::offsets::{Copies, OffsetsByGroup, commit_of};
 use super::stats::RoundStats;
 use crate::jobs::context::MirrorContext;
+use crate::jobs::source_topics::topic_ids;
 
 pub(super) struct LogStarts(BySide<BTreeMap<TopicPartition, i64>>);
 
@@ -62,13 +61,6 @@ impl LogStarts {
         context: &MirrorContext,
         at_source: &mut OffsetsByGroup,
     ) -> Option<String> {
-        let destination_id = context.destination.cluster_id();
-        let earlier = Earlier {
-            mirror: &context.mirror,
-            here: context.states.model(),
-            there: context.upstream.model().zip(destination_id.as_ref()),
-        };
-
         let mut uncertain = BTreeMap::new();
         for (group, offsets) in at_source {
             for (name, committed) in offsets {
@@ -77,7 +69,7 @@ impl LogStarts {
                     continue;
                 }
 
-                match self.follows_start(&earlier, name, source_start) {
+                match self.follows_start(context, name, source_start) {
                     Some(true) => *committed = commit_of(source_start),
                     Some(false) => {}
                     None => {
@@ -103,7 +95,7 @@ impl LogStarts {
     /// that is unknown.
     fn follows_start(
         &self,
-        earlier: &Earlier<'_>,
+        context: &MirrorContext,
         name: &TopicPartition,
         source_start: i64,
     ) -> Option<bool> {
@@ -111,14 +103,10 @@ impl LogStarts {
             return Some(true);
         }
 
-        let record = earlier.here.topic(earlier.mirror, &name.topic)?;
-        let ids = BySide {
-            source: record.source_topic_id,
-            destination: record.destination_topic_id,
-        };
+        let ids = topic_ids(&context.record(&name.topic)?);
         let trim = Destruction::LogStart {
             source_start,
-            kept_below: earlier.partition_began_at(name, ids)?,
+            kept_below: context.ask_earlier(|earlier| earlier.partition_began_at(name, ids))?,
         };
         Some(trim.clearance().is_some())
     }

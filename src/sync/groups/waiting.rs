@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use truemirror_domain::types::TopicPartition;
 use truemirror_kafka::consumer_groups::offsets::Committed;
 
-use super::invalid_offsets::commit_of;
+use super::offsets::commit_of;
 
 /// The maximum number of waiting offsets for a group and partition. When the queue is full, a new
 /// offset replaces the newest one.

@@ -1,19 +1,21 @@
 //! Defines `MirrorContext`, which all periodic jobs of a mirror share: the clients for both
 //! clusters, the state topic, the metrics, common timeouts and the shutdown token.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use truemirror_coordinator::{Handle, Upstream};
+use truemirror_coordinator::{Earlier, Handle, Upstream};
 use truemirror_domain::comparison::{ClusterDifference, JobReads};
 use truemirror_domain::failover::stop_stage::StopStage;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::DifferenceKind;
+use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::state_topic::state::DesiredState;
+use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::desired::{TopicGate, TopicSet};
 use truemirror_inventory::recreation::KnownLogs;
 use truemirror_kafka::cluster::Cluster;
@@ -78,12 +80,12 @@ impl MirrorContext {
     /// Returns what the sync jobs have read from the clusters within `max_age`, and adds the errors
     /// of the topics whose preparation keeps being retried.
     pub fn job_reads(&self, max_age: Duration) -> JobReads {
-        let mut reads = self.jobs.recent_reads(max_age);
+        let mut reads = self.jobs.last_reads().recent(max_age);
 
         // A topic whose mirroring was stopped does not need its source any more, so its errors are
         // left out.
         let is_stopped = |topic| {
-            let record = self.states.model().topic(&self.mirror, topic);
+            let record = self.record(topic);
             record.is_some_and(|record| record.desired == DesiredState::Stopped)
         };
 
@@ -115,13 +117,45 @@ impl MirrorContext {
     /// Returns the builder of Kafka command lines for one cluster, for use in messages to
     /// operators.
     pub fn tools(&self, side: Side) -> Tools {
-        match side {
-            Side::Source => self.source.tools(),
-            Side::Destination => self.destination.tools(),
-        }
+        self.clusters()[side].tools()
     }
 
-    pub(crate) fn clusters(&self) -> BySide<&Cluster> {
+    /// Returns a topic's state record from this process's cached view of the state topic, which can
+    /// lag.
+    pub fn record(&self, topic: &Arc<str>) -> Option<TopicValue> {
+        self.states.model().topic(&self.mirror, topic)
+    }
+
+    pub fn records(&self) -> BTreeMap<Arc<str>, TopicValue> {
+        self.states.model().topics(&self.mirror)
+    }
+
+    pub fn pick<T>(&self, pick: fn(&TopicValue) -> Option<T>) -> BTreeMap<Arc<str>, T> {
+        self.states.model().pick_topics(&self.mirror, pick)
+    }
+
+    /// The topics that have a note of this kind.
+    pub(crate) fn noted_topics(&self, kind: NoteKind) -> BTreeSet<Arc<str>> {
+        self.states.model().noted_topics(kind, &self.mirror)
+    }
+
+    /// True if the process that coordinates the mirror is recreating or truncating the topic.
+    pub(crate) fn is_recreating(&self, topic: &Arc<str>) -> bool {
+        self.record(topic)
+            .is_some_and(|record| record.recreating.is_some())
+    }
+
+    /// Asks the state topics of both clusters what earlier mirrors did.
+    pub(crate) fn ask_earlier<T>(&self, ask: impl FnOnce(&Earlier<'_>) -> T) -> T {
+        let destination_id = self.destination.cluster_id();
+        ask(&Earlier {
+            mirror: &self.mirror,
+            here: self.states.model(),
+            there: self.upstream.model().zip(destination_id.as_ref()),
+        })
+    }
+
+    pub fn clusters(&self) -> BySide<&Cluster> {
         BySide {
             source: &self.source,
             destination: &self.destination,

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
-use truemirror_domain::comparison::{ClusterDifference, JobReads};
+use truemirror_domain::comparison::ClusterDifference;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::status::{JobName, JobStatus};
 use truemirror_metrics::Metrics;
@@ -71,6 +71,11 @@ struct JobState {
     logged: Option<String>,
 }
 
+/// Locks the mutex, even if its last holder has panicked.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 impl Jobs {
     /// Starts without outcomes.
     pub fn new(mirror: Arc<str>, metrics: Metrics, wall_clock_ms: fn() -> i64) -> Self {
@@ -88,19 +93,12 @@ impl Jobs {
 
     /// The jobs that this process runs, in the order of their names.
     pub fn view(&self) -> Vec<JobStatus> {
-        let states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        let states = lock(&self.states);
         states.values().map(|state| state.status.clone()).collect()
     }
 
     pub(crate) fn last_reads(&self) -> MutexGuard<'_, LastReads> {
-        self.last_reads
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns the differences and failures that the jobs have found within the last `max_age`.
-    fn recent_reads(&self, max_age: Duration) -> JobReads {
-        self.last_reads().recent(max_age)
+        lock(&self.last_reads)
     }
 
     /// Returns true if, since the last call, a job has failed or recovered, or has found something
@@ -129,7 +127,7 @@ impl Jobs {
     pub(crate) fn clear_error(&self, job: JobName) {
         self.last_reads().forget(job);
 
-        let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut states = lock(&self.states);
         if let Some(state) = states.get_mut(&job) {
             state.status.last_error = None;
             state.failing_since = None;
@@ -148,7 +146,7 @@ impl Jobs {
         self.last_reads().ended(job, &outcome);
 
         let now_ms = (self.wall_clock_ms)();
-        let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut states = lock(&self.states);
         let state = states.entry(job).or_insert_with(|| JobState {
             status: JobStatus::new(job),
             failing_since: None,
@@ -225,33 +223,27 @@ impl Jobs {
                 gauge.remove_label_values(&labels).ok();
             }
         }
-        *self.repeats.lock().unwrap_or_else(PoisonError::into_inner) = records;
+        *lock(&self.repeats) = records;
     }
 
     /// Returns the number that was last passed to `show_repeats`.
     pub fn repeats(&self) -> Option<i64> {
-        *self.repeats.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.repeats)
     }
 
     pub(crate) fn show_commit_age(&self, age: Option<CommitAge>) {
-        *self
-            .commit_age
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = age;
+        *lock(&self.commit_age) = age;
     }
 
     pub(crate) fn commit_age(&self, is_source_reachable: bool) -> Option<Duration> {
-        let age = self
-            .commit_age
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let age = lock(&self.commit_age);
         age.map(|age| age.now(is_source_reachable))
     }
 
     /// Forgets the job, because another process runs it now and reports its outcome.
     pub fn rest(&self, job: JobName) {
         self.last_reads().forget(job);
-        let mut states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut states = lock(&self.states);
         if states.remove(&job).is_some() {
             let labels = [&*self.mirror, job.name()];
             for gauge in [

@@ -3,7 +3,6 @@
 //! round a deadline.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -11,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 
-use super::Jobs;
+use super::{Jobs, lock};
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::{Pause, Periodic, repeat};
@@ -49,12 +48,7 @@ pub(crate) async fn run_rounds(
     work: impl ReportedJob,
 ) {
     let (sender, requests) = mpsc::channel(1);
-    context
-        .jobs
-        .requests
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .insert(job, sender);
+    lock(&context.jobs.requests).insert(job, sender);
 
     let runner = Runner {
         context,
@@ -79,12 +73,7 @@ impl Jobs {
     pub async fn last_rounds(&self, jobs: &[JobName]) -> BTreeMap<JobName, RoundError> {
         let mut failed = BTreeMap::new();
         for &job in jobs {
-            let sender = self
-                .requests
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .get(&job)
-                .cloned();
+            let sender = lock(&self.requests).get(&job).cloned();
             let (reply, outcome) = oneshot::channel();
             if let Some(sender) = sender
                 && sender.send(reply).await.is_ok()
@@ -158,10 +147,7 @@ impl<R: ReportedJob> Periodic for Runner<'_, R> {
                     sleep(interval).await;
                 } else {
                     // The first round with work is not put off for a whole interval.
-                    let mut changes = states.model().watch();
-                    let work_begins =
-                        async { while !has_work() && changes.changed().await.is_ok() {} };
-                    timeout(interval, work_begins).await.ok();
+                    timeout(interval, states.model().until(has_work)).await.ok();
                 }
                 states.model().give_way_to_move(mirror).await;
             };

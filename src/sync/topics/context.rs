@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use truemirror_config::NamePatterns;
-use truemirror_coordinator::{Earlier, Pairing};
+use truemirror_coordinator::Pairing;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::seen::Seen;
 use truemirror_domain::side::BySide;
@@ -81,20 +81,6 @@ impl Context {
         self.settings.config_exclude.matches(key)
     }
 
-    /// Returns a topic's state record from this process's cached view of the state topic, which can
-    /// lag.
-    pub(super) fn record(&self, topic: &Arc<str>) -> Option<TopicValue> {
-        self.states.model().topic(&self.mirror, topic)
-    }
-
-    pub(super) fn records(&self) -> BTreeMap<Arc<str>, TopicValue> {
-        self.states.model().topics(&self.mirror)
-    }
-
-    pub(super) fn pick<T>(&self, pick: fn(&TopicValue) -> Option<T>) -> BTreeMap<Arc<str>, T> {
-        self.states.model().pick_topics(&self.mirror, pick)
-    }
-
     pub(super) fn partition(&self, topic: &Arc<str>, index: i32) -> Option<PartitionValue> {
         let key = MirrorPartition::new(&self.mirror, topic, index);
         self.states.model().partition(&key)
@@ -110,12 +96,6 @@ impl Context {
     pub(super) fn prepared_for(&self, topic: &Arc<str>) -> DesiredState {
         let record = self.record(topic).unwrap_or_default();
         record.desired_of(PartitionState::Unknown)
-    }
-
-    /// True if the process that coordinates the mirror is recreating or truncating the topic.
-    pub(super) fn is_recreating(&self, topic: &Arc<str>) -> bool {
-        self.record(topic)
-            .is_some_and(|record| record.recreating.is_some())
     }
 
     /// True if this process must still write the note that a topic has its config overrides. Only a
@@ -134,16 +114,6 @@ impl Context {
             .model()
             .note(&NoteKind::Ended.of(&self.mirror, topic))
             .is_some()
-    }
-
-    /// Asks the state topics of both clusters what earlier mirrors did.
-    pub(super) fn ask_earlier<T>(&self, ask: impl FnOnce(&Earlier<'_>) -> T) -> T {
-        let destination_id = self.destination.cluster_id();
-        ask(&Earlier {
-            mirror: &self.mirror,
-            here: self.states.model(),
-            there: self.upstream.model().zip(destination_id.as_ref()),
-        })
     }
 
     /// True if a repair may remove diverged records from the topic only with a stored approval.
@@ -241,9 +211,8 @@ impl Context {
         &self,
         topic: &Arc<str>,
     ) -> Result<Option<TopicValue>, StepError> {
-        let mirror = Arc::clone(&self.mirror);
         let topic = Arc::clone(topic);
-        Ok(self.states.topic_here(mirror, topic).await?)
+        Ok(self.states.topic_here(&self.mirror, topic).await?)
     }
 
     pub(super) async fn write_record(

@@ -170,7 +170,6 @@ pub async fn run(
 
 /// Routes events to the components in its fields, and applies the effects that they return.
 struct TopicReconciler {
-    mirror: MirrorContext,
     context: Arc<Context>,
     compared: CancellationToken,
     sets: watch::Sender<Arc<TopicSet>>,
@@ -230,7 +229,6 @@ impl TopicReconciler {
             source_id: SourceId::new(mirror.source_cluster_id.clone(), options.fingerprint),
             waiting_repairs: WaitingRepairs::new(mirror.refresh_interval),
             kept_copies: KeptCopies::new(mirror.refresh_interval),
-            mirror,
             context,
             compared: options.compared,
             sets,
@@ -417,7 +415,7 @@ impl TopicReconciler {
         self.schedule.round_started();
         self.additions.listing_started();
 
-        let contact = self.mirror.source_contact.view();
+        let contact = self.context.source_contact.view();
         let has_named_its_id = self.context.source.cluster_id().is_some();
         let knowledge = SourceKnowledge {
             are_topics_known: self.is_known,
@@ -562,7 +560,7 @@ impl TopicReconciler {
             source,
             destination,
         } = listings;
-        self.schedule.round_listed(self.mirror.refresh_interval);
+        self.schedule.round_listed(self.context.refresh_interval);
         self.additions.on_listed(source);
 
         if let (Ok(source), Ok(destination)) = (source, destination)
@@ -574,8 +572,8 @@ impl TopicReconciler {
         self.compared.cancel();
 
         let contacts = BySide {
-            source: &self.mirror.source_contact,
-            destination: &self.mirror.destination_contact,
+            source: &self.context.source_contact,
+            destination: &self.context.destination_contact,
         };
         for (side, listing) in listings.iter() {
             match listing {
@@ -634,7 +632,7 @@ impl TopicReconciler {
         if !self.context.coordinates() || Instant::now() < self.next_measurement {
             return;
         }
-        self.next_measurement = Instant::now() + self.mirror.refresh_interval / 2;
+        self.next_measurement = Instant::now() + self.context.refresh_interval / 2;
 
         if let Some(source) = &source {
             let listings = BySide {
@@ -946,7 +944,7 @@ impl TopicReconciler {
             self.schedule.round_within(pause);
             self.schedule.check_after(CHECK_PAUSE);
             if context.coordinates() && self.is_known {
-                let source = &self.mirror.source_contact;
+                let source = &self.context.source_contact;
                 let write = self.additions.end_waits(context, &self.topics, source);
                 self.effects.extend(write);
             }

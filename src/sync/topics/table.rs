@@ -176,10 +176,7 @@ impl TopicTable {
     /// Removes the topics whose state records are being deleted, because the topic is gone or will
     /// not be mirrored again. Returns true while such a deletion is in progress.
     pub(super) fn remove_ended(&mut self, context: &Context) -> bool {
-        let ended = context
-            .states
-            .model()
-            .noted_topics(NoteKind::Ended, &context.mirror);
+        let ended = context.noted_topics(NoteKind::Ended);
         self.topics.retain(|name, _| !ended.contains(name));
         !ended.is_empty()
     }

@@ -112,7 +112,7 @@ impl Periodic for FenceJob<'_> {
                 .into();
         }
 
-        let records = context.states.model().topics(&context.mirror);
+        let records = context.records();
         let mut next_round = Instant::now() + context.refresh_interval;
         for keeper in &mut self.keepers {
             next_round = next_round.min(keeper.check_if_due(&records).await);

@@ -118,12 +118,7 @@ impl Originals {
                 // Skip a topic that this mirror itself writes to. Its offsets are synced by other
                 // rules.
                 let found = Arc::from(found);
-                if context
-                    .states
-                    .model()
-                    .topic(&context.mirror, &found)
-                    .is_none()
-                {
+                if context.record(&found).is_none() {
                     let original = Original { name: found, id };
                     self.by_copy.insert(Arc::clone(name), original);
                 }

@@ -376,13 +376,6 @@ impl OffsetCopy {
         Ok(())
     }
 
-    fn switched_topics(&self) -> BTreeSet<Arc<str>> {
-        self.context
-            .states
-            .model()
-            .noted_topics(NoteKind::Switched, &self.context.mirror)
-    }
-
     /// Drops the offsets of groups that have not moved with their topic. After a planned switch,
     /// such a group keeps consuming the topic on what is now the destination. Its offset on the
     /// source is only the one that the switch copied there, and must not replace its progress
@@ -521,16 +514,12 @@ impl OffsetCopy {
 
         let mut given_back = self
             .context
-            .states
-            .model()
-            .pick_topics(&self.context.mirror, |topic| {
-                inherited::is_given_back(topic).then_some(())
-            });
+            .pick(|topic| inherited::is_given_back(topic).then_some(()));
 
         // Keep the state records of topics that a planned switch has moved. A later switch may
         // bring over a group's further progress, and it overwrites only offsets that these records
         // list as truemirror's.
-        let switched = self.switched_topics();
+        let switched = self.context.noted_topics(NoteKind::Switched);
         given_back.retain(|topic, ()| !switched.contains(topic));
 
         // A state record with `limits` stays, because its group must still be rewound to them.
@@ -558,7 +547,7 @@ impl OffsetCopy {
     /// respond.
     async fn retain_mirrored(&self, pending: &mut OffsetsByGroup, stats: &mut RoundStats) {
         let context = &self.context;
-        let records = context.states.model().topics(&context.mirror);
+        let records = context.records();
         let mirrored = pending
             .values()
             .flat_map(BTreeMap::keys)

@@ -27,10 +27,7 @@ pub(crate) fn review(context: &Arc<Context>, listings: BySide<Arc<Metadata>>) ->
 
     let context = Arc::clone(context);
     Some(Effect::run(async move {
-        let listings = BySide {
-            source: &*listings.source,
-            destination: &*listings.destination,
-        };
+        let listings = listings.as_ref().map(|listing| &**listing);
         // After an error, the next round tries again. A readiness check compares what has changed
         // since, and reports the records that it cannot read.
         note_recreated(&context, listings, &context.known_logs, &|_| true)
@@ -55,10 +52,7 @@ async fn note_recreated(
     let check = RecreationCheck {
         mirror: &context.mirror,
         states: context.states.model(),
-        clusters: BySide {
-            source: &context.source,
-            destination: &context.destination,
-        },
+        clusters: context.clusters(),
         listings,
         known,
         is_thorough: true,

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use tracing::{info, warn};
+use truemirror_coordinator::ReadModel;
 use truemirror_domain::gate::Destruction;
 use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
 use truemirror_domain::state_topic::permit::Grantor;
+use truemirror_domain::state_topic::retention::Retention;
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::state_topic::unmirrored::{
     KeepReason, KeptCopy, Outlook, Unmirrored, UnmirroredCause,
@@ -81,16 +83,14 @@ impl<'c> CheckedCopy<'c> {
 
     /// `consumers` are the copy's groups on the destination.
     pub(super) fn outlook(&self, surroundings: MirrorWideFacts, consumers: &Consumers) -> Outlook {
-        let retention = self.retention_note();
+        let retention = self.source_retention();
         let facts = CopyFacts {
             topic: &self.topic,
             surroundings,
             is_paused: self.context.desired(&self.topic) == DesiredState::Paused,
             kept: &self.kept,
             consumers,
-            retention: retention
-                .as_ref()
-                .and_then(Note::value::<kinds::SourceRetention>),
+            retention: retention.as_ref(),
         };
 
         match self.note.cause {
@@ -103,27 +103,25 @@ impl<'c> CheckedCopy<'c> {
 
     /// A topic that was deleted right after a switch or failover has no note of this mirror yet. The
     /// reverse mirror has noted the retention that it gave the topic in that move.
-    fn retention_note(&self) -> Option<Note> {
-        let context = self.context;
-        let key = |mirror| NoteKind::SourceRetention.of(mirror, &self.topic);
-
-        let own = context.states.model().note(&key(&context.mirror));
-        own.or_else(|| context.upstream.model()?.note(&key(context.pair()?)))
+    fn source_retention(&self) -> Option<Retention> {
+        let (context, topic) = (self.context, &self.topic);
+        let noted = |model: &ReadModel, mirror| model.source_retention(mirror, topic);
+        let own = noted(context.states.model(), &context.mirror);
+        own.or_else(|| noted(context.upstream.model()?, context.pair()?))
     }
 
     /// True if an operator has approved the removal of the copy's records, up to end offsets that
     /// cover everything read so far.
     pub(super) fn is_approved(&self) -> bool {
         let (states, mirror) = (&self.context.states, &self.context.mirror);
-        let note = states
+        let permit = states
             .model()
-            .note(&NoteKind::RepairAllowed.of(mirror, &self.topic));
-        let permit = note
-            .as_ref()
-            .and_then(Note::value::<kinds::RepairAllowed>)
+            .note_value::<kinds::RepairAllowed>(mirror, &self.topic)
             .filter(|permit| permit.grantor == Grantor::Operator);
-        let Some(ends) =
-            permit.and_then(|permit| permit.log_ends.of_topic(self.note.ids.destination))
+        let copy_id = self.note.ids.destination;
+        let Some(ends) = permit
+            .as_ref()
+            .and_then(|permit| permit.log_ends.of_topic(copy_id))
         else {
             return false;
         };

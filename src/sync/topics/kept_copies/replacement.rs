@@ -27,7 +27,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::sleep;
 use tracing::info;
 use truemirror_domain::gate::{Destruction, Passage};
-use truemirror_domain::state_topic::notes::{Note, NoteKind, kinds};
+use truemirror_domain::state_topic::notes::{Note, kinds};
 use truemirror_domain::state_topic::unmirrored::{
     CopyRescue, OldRecords, Outlook, UnmirroredCause,
 };
@@ -50,14 +50,8 @@ pub(super) async fn replace(context: &Context, topic: &Arc<str>) {
     // An append that was in flight when mirroring ended should arrive before the copy is read.
     sleep(LATE_REQUEST_WAIT).await;
 
-    let note = context
-        .states
-        .model()
-        .note(&NoteKind::Unmirrored.of(&context.mirror, topic));
-    let note = note
-        .as_ref()
-        .and_then(Note::value::<kinds::Unmirrored>)
-        .copied();
+    let model = context.states.model();
+    let note = model.note_value::<kinds::Unmirrored>(&context.mirror, topic);
     if let Some(note) = note.filter(|note| note.cause == UnmirroredCause::Recreated)
         && let Ok(Some(mut copy)) = CheckedCopy::load(context, Arc::clone(topic), note).await
         && let Err(error) = save_and_delete(context, &mut copy).await

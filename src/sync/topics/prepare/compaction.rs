@@ -37,10 +37,7 @@ pub(crate) async fn note_end_of_compaction(
     ids: BySide<TopicId>,
 ) -> Result<(), StepError> {
     let mirror = &context.mirror;
-    let note = context
-        .states
-        .note_here(mirror, NoteKind::Compacted, Arc::clone(topic));
-    let note = match note.await? {
+    let note = match context.read_note(topic, NoteKind::Compacted).await? {
         Some(Note::Compacted(note)) if note.is_open() => note,
         _ => return Ok(()),
     };

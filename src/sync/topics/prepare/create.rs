@@ -49,6 +49,7 @@ pub(crate) async fn prepare(
     was_refused: bool,
 ) -> Result<Ready, StepError> {
     Box::pin(context.fences.admit_mirror()).await?;
+    let too_many = |reason| StepError::Refused(Reason::new(Code::TooManyPartitions, reason));
 
     match step {
         TopicAction::Create => {
@@ -56,12 +57,7 @@ pub(crate) async fn prepare(
         }
         TopicAction::Grow { to } => grow(context, topic, to).await?,
         TopicAction::Nothing => {}
-        TopicAction::Refuse { reason } => {
-            return Err(StepError::Refused(Reason::new(
-                Code::TooManyPartitions,
-                reason,
-            )));
-        }
+        TopicAction::Refuse { reason } => return Err(too_many(reason)),
     }
 
     let copy = wait_for_leaders(context, topic, partitions).await?;
@@ -71,10 +67,7 @@ pub(crate) async fn prepare(
             destination_topic_id: copy.topic_id,
             partitions,
         }),
-        TopicAction::Refuse { reason } => Err(StepError::Refused(Reason::new(
-            Code::TooManyPartitions,
-            reason,
-        ))),
+        TopicAction::Refuse { reason } => Err(too_many(reason)),
         TopicAction::Create | TopicAction::Grow { .. } => Err(StepError::Waiting(
             "the destination has not added all partitions yet".into(),
         )),

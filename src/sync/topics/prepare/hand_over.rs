@@ -109,7 +109,7 @@ async fn record_as_ours(
     };
     let states = &context.states;
     let mirror = &context.mirror;
-    let acls = acls.with(states.copied_acls_here(Arc::clone(mirror)).await?);
+    let acls = acls.with(states.copied_acls_here(mirror).await?);
 
     let mut changes = Vec::new();
     let mut unprotected = Vec::new();

@@ -97,7 +97,8 @@ pub(crate) async fn hold_or_wait(
     tokio::select! {
         biased;
         result = elsewhere => result,
-        () = all_stopped(context, topic, partitions) => {
+        // This needs no timeout, because `wait_for_hold` has one.
+        () = context.states.model().until(|| are_stopped(context, topic, partitions)) => {
             Err(StepError::Unreached("the topic is stopped".into()))
         }
     }
@@ -116,13 +117,6 @@ async fn wait_for_recorded_id(context: &Context, topic: &Arc<str>, topic_id: Top
     };
     let mut polls = Polls::new(PAUSES, HOLD_DEADLINE);
     while lacks_id() && polls.next().await {}
-}
-
-/// Returns when the state topic shows these partitions as STOPPED. It has no timeout, because it
-/// races with [`wait_for_hold`], which has one.
-async fn all_stopped(context: &Context, topic: &Arc<str>, partitions: i32) {
-    let mut changes = context.states.model().watch();
-    while !are_stopped(context, topic, partitions) && changes.changed().await.is_ok() {}
 }
 
 fn are_stopped(context: &Context, topic: &Arc<str>, partitions: i32) -> bool {
@@ -156,10 +150,7 @@ pub(crate) async fn read_original(
         context.prepared_for(topic) == DesiredState::Stopped
             && are_stopped(context, topic, partitions)
     };
-    let stopped = async {
-        let mut changes = context.states.model().watch();
-        while !is_stopped() && changes.changed().await.is_ok() {}
-    };
+    let stopped = context.states.model().until(is_stopped);
 
     tokio::select! {
         biased;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use truemirror_domain::reasons::{Code, Reason};
-use truemirror_domain::side::BySide;
 use truemirror_domain::topics::drill::is_of_drill;
 use truemirror_kafka::offsets::OffsetKind;
 
@@ -45,10 +44,7 @@ pub(crate) async fn protect(
     let refusal = match context.requests.protect(context, starting).await {
         Ok(None) => return Ok(()),
         Ok(Some(exposure)) => {
-            let clusters = BySide {
-                source: context.source.name(),
-                destination: context.destination.name(),
-            };
+            let clusters = context.clusters().map(|cluster| cluster.name());
             let waiver = context.public_topics.list_with_names([original]);
             let (fact, remedy) = exposure.in_words(clusters, &format!("topic {topic}"), &waiver);
             Reason::new(Code::CopyExposed, fact).with_remedy(remedy.replace('\n', ", "))

@@ -35,10 +35,7 @@ impl Context {
     ) -> Subject<'s> {
         Subject {
             settings: &self.settings,
-            clusters: BySide {
-                source: &self.source,
-                destination: &self.destination,
-            },
+            clusters: self.clusters(),
             name,
             topics,
             recorded,

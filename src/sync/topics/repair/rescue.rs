@@ -149,10 +149,7 @@ pub(crate) async fn record_failover_offsets(
     }
 
     let note = Note::FailoverOffsets(offsets);
-    let noting = context
-        .states
-        .set_notes(&context.mirror, vec![rescue_topic], note);
-    Ok(noting.await?)
+    context.set_note(&rescue_topic, note).await
 }
 
 /// Chooses the rescue topic, and records its name. If it still fits, that is the topic of an

@@ -149,7 +149,7 @@ fn may_truncate(
     let mirror = Arc::clone(&context.mirror);
     let name = Arc::clone(topic);
     Box::pin(async move {
-        let message = match states.topic_here(mirror, name).await {
+        let message = match states.topic_here(&mirror, name).await {
             Ok(Some(record))
                 if record.desired == DesiredState::Mirroring
                     && record.recreating == Some(topic_id) =>

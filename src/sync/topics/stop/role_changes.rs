@@ -107,10 +107,7 @@ impl RoleChanges {
 /// Returns the topics that a switch or failover has made active on the destination, and whose log
 /// start offsets are not noted yet.
 fn activated_topics(context: &Context, topics: &TopicTable) -> Vec<Arc<str>> {
-    let noted = context
-        .states
-        .model()
-        .noted_topics(NoteKind::ActiveFrom, &context.mirror);
+    let noted = context.noted_topics(NoteKind::ActiveFrom);
     let stopped = context.pick(|record| (record.desired == DesiredState::Stopped).then_some(()));
 
     // Without a pair, a topic is also stopped if the mirror finds it only after its failover. This
@@ -133,10 +130,7 @@ const fn awaits_permit(planned: &TopicPlan) -> bool {
 /// A failover approves removing the unmirrored records of the failed cluster. Returns the topics
 /// that are now mirrored back into that cluster, and have not received this permit yet.
 fn returned_topics(context: &Context, plan: &Plan) -> Vec<Arc<str>> {
-    let noted = context
-        .states
-        .model()
-        .noted_topics(NoteKind::Returned, &context.mirror);
+    let noted = context.noted_topics(NoteKind::Returned);
     let topics = plan.topics.iter();
     topics
         .filter(|(name, planned)| awaits_permit(planned) && !noted.contains(*name))

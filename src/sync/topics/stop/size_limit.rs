@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tracing::warn;
+use truemirror_coordinator::ReadModel;
 use truemirror_domain::gate::Destruction;
 use truemirror_domain::side::BySide;
 use truemirror_domain::state_topic::group_records::OffsetsByPartition;
@@ -274,7 +275,7 @@ fn raised_limit(
     measured: &TopicMeasurements,
 ) -> Option<RaisedLimit> {
     let model = context.states.model();
-    let excess_note = model.note(&NoteKind::ExcessBytes.of(&context.mirror, name));
+    let last_excess = model.note_value::<kinds::ExcessBytes>(&context.mirror, name);
     let copy = measured.listing.topics.get(name)?;
 
     let mut needed = limit;
@@ -293,10 +294,7 @@ fn raised_limit(
         let sizes = PartitionSizes {
             copy: measured.sizes.destination.get(&partition).copied(),
             original: measured.sizes.source.get(&partition).copied(),
-            last_excess: excess_note
-                .as_ref()
-                .and_then(Note::value::<kinds::ExcessBytes>)
-                .copied(),
+            last_excess,
             offsets: end.unwrap_or(i64::MAX).saturating_sub(start),
         };
         let needed_by_partition = sizes.needed_limit(limit);
@@ -321,17 +319,11 @@ fn raised_limit(
 /// Returns the limit that the topic's administrator has chosen. That is not always `limit`, which
 /// an earlier stop on either cluster may have raised, without anybody lowering it again.
 fn limit_before_raises(context: &Context, name: &Arc<str>, limit: i64) -> i64 {
-    let ours = context
-        .states
-        .model()
-        .note(&NoteKind::LimitRaised.of(&context.mirror, name));
+    let noted = |model: &ReadModel, mirror| model.note_value::<kinds::LimitRaised>(mirror, name);
+    let ours = noted(context.states.model(), &context.mirror);
     let pair = context.upstream.model().zip(context.pair());
-    let theirs = pair.and_then(|(model, pair)| model.note(&NoteKind::LimitRaised.of(pair, name)));
-
-    let mut earlier = ours
-        .iter()
-        .chain(&theirs)
-        .filter_map(|note| note.value::<kinds::LimitRaised>()?.size.as_ref());
+    let theirs = pair.and_then(|(model, pair)| noted(model, pair));
+    let mut earlier = ours.into_iter().chain(theirs).filter_map(|note| note.size);
     earlier
         .find(|earlier| earlier.raised == limit)
         .map_or(limit, |earlier| earlier.original)

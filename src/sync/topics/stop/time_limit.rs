@@ -39,10 +39,7 @@ pub(crate) async fn suspend_retention_ms(
     let mirror = &context.mirror;
     // A failover writes this note when it makes a kept copy writable. Other topics need no check,
     // because their log start offsets have followed the source until the stop.
-    let revived = context
-        .states
-        .model()
-        .noted_topics(NoteKind::Revived, mirror);
+    let revived = context.noted_topics(NoteKind::Revived);
     let limited = revived.into_iter().filter_map(|name| {
         let retention = Retention::of_log(&plans.get(&name)?.outcome(&Rejections::new()))?;
         Some((name, retention))

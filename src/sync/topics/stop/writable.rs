@@ -83,10 +83,7 @@ async fn sync_last_offsets(context: &Context, topics: &Records) {
     let Some(groups) = &context.last_round else {
         return;
     };
-    let switched = context
-        .states
-        .model()
-        .noted_topics(NoteKind::Switched, &context.mirror);
+    let switched = context.noted_topics(NoteKind::Switched);
     let failed_over = topics.keys().filter(|topic| !switched.contains(*topic));
     let rounds: Vec<_> = failed_over.map(|topic| groups.of(topic)).collect();
 

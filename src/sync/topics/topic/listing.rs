@@ -119,16 +119,7 @@ impl Topic {
         let identity = compare_topic_ids(known, Some(original.topic_id), 0);
         if let TopicIdentity::Recreated { known, found } = identity {
             if !self.is_untouched(context) {
-                self.fail_if_wanted(
-                    context,
-                    &recreated(
-                        Side::Source,
-                        known,
-                        found,
-                        &recover_command(&context.mirror, &self.name),
-                    ),
-                    Failure::Permanent,
-                );
+                self.fail_as_recreated(context, Side::Source, known, found);
                 return ListedIdentity::Other;
             }
             self.entry.source_topic_id = found;
@@ -235,19 +226,16 @@ impl Topic {
                 self.fail(context, &reason.with_remedy(remedy), Failure::Permanent);
             }
             TopicIdentity::Recreated { known, found } => {
-                self.fail_if_wanted(
-                    context,
-                    &recreated(
-                        Side::Destination,
-                        known,
-                        found,
-                        &recover_command(&context.mirror, &self.name),
-                    ),
-                    Failure::Permanent,
-                );
+                self.fail_as_recreated(context, Side::Destination, known, found);
             }
         }
         ListedIdentity::Other
+    }
+
+    fn fail_as_recreated(&mut self, context: &Context, side: Side, known: TopicId, found: TopicId) {
+        let recover = recover_command(&context.mirror, &self.name);
+        let reason = recreated(side, known, found, &recover);
+        self.fail_if_wanted(context, &reason, Failure::Permanent);
     }
 
     /// True if the known destination topic was stopped, and this mirror has not compared or held it

@@ -25,7 +25,6 @@ use truemirror_domain::topics::fence::FenceKind;
 use truemirror_domain::topics::read_only::rule;
 use truemirror_kafka::cluster::{Metadata, Topics};
 
-use crate::access::denials::Denials;
 use crate::topics::context::Context;
 use crate::topics::discovery::selection::Selection;
 use crate::topics::events::{Effect, Effects, Event};
@@ -257,9 +256,5 @@ async fn remove_denials(context: &Context, records: &Records) -> Result<(), Step
         .iter()
         .filter(|(_, record)| record.write_fences.at_source.is_some());
     let rules: Vec<_> = switched.map(|(name, _)| rule(name)).collect();
-    let at_source = Denials {
-        cluster: &context.source,
-        timeout: context.request_timeout,
-    };
-    Ok(at_source.remove(&rules).await?)
+    Ok(context.source_denials().remove(&rules).await?)
 }
