@@ -10,56 +10,47 @@ use truemirror_domain::state_topic::group_records::{
 };
 
 use super::bounded::{DecodeError, Reader, Writer};
-use super::schema::{Field, Layout};
+use super::schema::{Field, Layout, wire_struct};
 
 pub(super) const COMMITS: i16 = 9;
 pub(super) const INHERITED: i16 = 10;
 pub(super) const CONFIGS: i16 = 20;
 
-#[expect(unreachable_pub, reason = "wire_struct makes public structs")]
-mod fields {
-    use std::sync::Arc;
-
-    use crate::schema::wire_struct;
-
-    wire_struct! {
-        /// One offset of a partition.
-        pub struct OffsetFields {
-            partition: i32 [0..],
-            offset: i64 [0..],
-        }
-    }
-
-    wire_struct! {
-        /// Value of type 9: the committed offsets of one group in one topic that truemirror may
-        /// replace with lower ones.
-        pub struct CommitsFields {
-            /// The offsets that truemirror has committed, is about to commit, or has found there
-            /// before mirroring began.
-            offsets: Vec<OffsetFields> [0..],
-            /// For each partition, the offset to which the group must be rewound, because the
-            /// records that it read from there on are gone.
-            limits: Vec<OffsetFields> [0..],
-        }
-    }
-
-    wire_struct! {
-        /// Value of type 10: the log end offsets of a topic that had consumer offsets before
-        /// mirroring began.
-        pub struct InheritedFields {
-            ends: Vec<OffsetFields> [0..],
-        }
-    }
-
-    wire_struct! {
-        /// Value of type 20: the names of the group configs that truemirror has synced.
-        pub struct ConfigsFields {
-            keys: Vec<Arc<str>> [0..],
-        }
+wire_struct! {
+    /// One offset of a partition.
+    pub struct OffsetFields {
+        partition: i32 [0..],
+        offset: i64 [0..],
     }
 }
-use fields::{CommitsFields, ConfigsFields};
-pub(super) use fields::{InheritedFields, OffsetFields};
+
+wire_struct! {
+    /// Value of type 9: the committed offsets of one group in one topic that truemirror may
+    /// replace with lower ones.
+    pub struct CommitsFields {
+        /// The offsets that truemirror has committed, is about to commit, or has found there
+        /// before mirroring began.
+        offsets: Vec<OffsetFields> [0..],
+        /// For each partition, the offset to which the group must be rewound, because the
+        /// records that it read from there on are gone.
+        limits: Vec<OffsetFields> [0..],
+    }
+}
+
+wire_struct! {
+    /// Value of type 10: the log end offsets of a topic that had consumer offsets before
+    /// mirroring began.
+    pub struct InheritedFields {
+        ends: Vec<OffsetFields> [0..],
+    }
+}
+
+wire_struct! {
+    /// Value of type 20: the names of the group configs that truemirror has synced.
+    pub struct ConfigsFields {
+        keys: Vec<Arc<str>> [0..],
+    }
+}
 
 /// Writes the type and the names of a key: mirror, topic, group.
 pub(super) fn put_key(w: &mut Writer, layout: Layout, mirror: &Arc<str>, key: &GroupKey) {

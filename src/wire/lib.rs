@@ -17,7 +17,7 @@ pub mod error_code;
 pub mod failover_record;
 pub mod fillers;
 pub mod frame;
-mod group_record;
+pub mod group_record;
 pub mod history_record;
 mod inflater;
 pub mod join;

@@ -1,6 +1,6 @@
 //! The stored format of the core records of the state topic: the number of each record type, and
 //! the fields of its key and value. The records describe a mirror, its topics and partitions, the
-//! ACLs that it has copied, and the coordinator.
+//! ACLs that it has copied, the operator commands, and the coordinator.
 
 use std::sync::Arc;
 
@@ -266,5 +266,42 @@ wire_struct! {
     tagged {
         /// The last turn of each of its partitions.
         0 => histories: Vec<PartitionHistoryFields> [0..],
+    }
+}
+
+wire_struct! {
+    /// Key of type 40.
+    pub struct KeyFields {
+        mirror_name: Arc<str> [0..],
+        /// Null in the record for topics that are created later.
+        topic_name: Option<Arc<str>> [0..],
+    }
+}
+
+wire_struct! {
+    /// Value of type 40.
+    pub struct CommandsFields {
+        /// The number of the turn that this record belongs to.
+        turn: i32 [0..],
+        topic_id: TopicId [0..],
+        /// The time of the command that made this site's cluster active; -1 while it is the
+        /// standby.
+        time_ms: i64 [0..],
+        /// What made the cluster active. 0: a failover, 1: a planned switch, 2: somebody made
+        /// the topic writable manually, 3: a failover of a topic that was already writable.
+        cause: i8 [0..],
+        /// If the other site stopped mirroring the topic in this `turn` or a later one, it did
+        /// so after this command; -1 if unknown.
+        later_turn: i32 [0..],
+        /// The time of the last command that this site has accepted from the other site, or -1.
+        seen_ms: i64 [0..],
+        /// truemirror has applied its config overrides to the destination topic in this turn.
+        was_held: bool [0..],
+        /// Somebody has made the destination topic writable without truemirror.
+        is_released: bool [0..],
+    }
+    tagged {
+        /// Orders the choices of the active cluster: a later choice has a higher number.
+        0 => generation: i64 [0..],
     }
 }
