@@ -12,12 +12,11 @@
 //! (`ConsumerProtocol.deserializeVersion`). Further bytes are ignored, because newer versions only
 //! add fields.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use truemirror_domain::types::{BrokerId, TopicPartition};
+use truemirror_domain::types::{self, BrokerId, TopicPartition};
 
 use super::bounded::{DecodeError, EncodeError, Reader, Writer};
 use super::schema::{Field, Message, wire_struct};
@@ -181,18 +180,11 @@ pub fn decode<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
 pub fn by_topic<'a>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
 ) -> Vec<TopicPartitions> {
-    let mut topics: BTreeMap<&Arc<str>, Vec<i32>> = BTreeMap::new();
-    for name in partitions {
-        topics.entry(&name.topic).or_default().push(name.partition);
-    }
-
-    topics
-        .into_iter()
-        .map(|(topic, partitions)| TopicPartitions {
-            topic: Arc::clone(topic),
-            partitions,
-        })
-        .collect()
+    let indexes = partitions.into_iter().map(|name| (name, name.partition));
+    types::by_topic(indexes, |topic, partitions| TopicPartitions {
+        topic,
+        partitions,
+    })
 }
 
 /// Flattens the result of `by_topic` into single partitions.

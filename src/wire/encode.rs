@@ -310,7 +310,7 @@ fn compress_lz4(plain: &[u8], acceleration: i32) -> std::io::Result<Vec<u8>> {
     Ok(out)
 }
 
-fn compress_gzip(plain: &[u8], level: flate2::Compression) -> std::io::Result<Vec<u8>> {
+pub(super) fn compress_gzip(plain: &[u8], level: flate2::Compression) -> std::io::Result<Vec<u8>> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
     encoder.write_all(plain)?;
     encoder.finish()

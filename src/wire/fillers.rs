@@ -3,19 +3,17 @@
 //! share a batch. Such a batch may be written only after truemirror has stored, in its state topic,
 //! that the log may contain fillers.
 
-use std::io::Write;
 use std::ops::Range;
 
 use bytes::Bytes;
 use flate2::Compression;
-use flate2::write::GzEncoder;
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::types::{BatchHeader, Codec, LeaderEpoch, ProducerEpoch, ProducerId};
 
 use super::batch::{HEADER_BYTES, RawBatch, write_header};
 use super::decompress::decompress;
 use super::empties::is_empty;
-use super::encode::{codec_bits, put_varint};
+use super::encode::{codec_bits, compress_gzip, put_varint};
 use super::join::{put_records, varint_bytes};
 use super::records::{Record, Records};
 
@@ -190,7 +188,7 @@ fn encode(parts: &[Part], options: FillOptions, end_offset: i64, codec: Codec) -
 
     let payload = match codec {
         Codec::None => plain,
-        _ => gzip(&plain)?,
+        _ => compress_gzip(&plain, GZIP_LEVEL).ok()?,
     };
     content.into_batch(&payload)
 }
@@ -252,12 +250,6 @@ impl Content {
             batches: self.batches,
         })
     }
-}
-
-fn gzip(plain: &[u8]) -> Option<Vec<u8>> {
-    let mut encoder = GzEncoder::new(Vec::new(), GZIP_LEVEL);
-    encoder.write_all(plain).ok()?;
-    encoder.finish().ok()
 }
 
 fn put_fillers(out: &mut Vec<u8>, offset_deltas: Range<i64>) {
