@@ -11,15 +11,12 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch};
 use truemirror_kafka::admin::{describe_configs, effective};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::connection::RequestError;
-use truemirror_wire::api::list_offsets::{
-    ListOffsetsPartition, ListOffsetsTopic, ListTieredOffsetsRequest,
-};
+use truemirror_wire::api::list_offsets::{EARLIEST, ListOffsetsTopic, ListTieredOffsetsRequest};
 
 use super::Truncation;
 use super::error::TakeoverError;
 
 // Special timestamps of ListOffsets.
-const EARLIEST: i64 = -2;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 
@@ -99,14 +96,7 @@ pub(super) async fn check_replica(
         let request = ListTieredOffsetsRequest {
             replica_id: ANY_REPLICA,
             isolation_level: 0,
-            topics: vec![ListOffsetsTopic {
-                name: Arc::clone(&partition.topic),
-                partitions: vec![ListOffsetsPartition {
-                    partition_index: partition.partition,
-                    current_leader_epoch: leader_epoch,
-                    timestamp,
-                }],
-            }],
+            topics: vec![ListOffsetsTopic::of(partition, leader_epoch, timestamp)],
         };
         let response = connection.call(&request, timeout).await;
         let response = response.map_err(|error| match error {

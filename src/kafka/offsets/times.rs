@@ -1,14 +1,13 @@
 //! Looks up offsets by timestamp in one partition, like a consumer's `offsetsForTimes`. Retries are
 //! up to the caller.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_wire::api::list_offsets::{
-    EARLIEST, ListMaxTimestampRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    EARLIEST, ListMaxTimestampRequest, ListOffsetsRequest, ListOffsetsTopic,
     ListOffsetsTopicResponse, MAX_TIMESTAMP,
 };
 use truemirror_wire::error_code::ErrorCode;
@@ -183,14 +182,8 @@ impl<'p> Leader<'p> {
     }
 
     fn question(&self, timestamp: i64) -> Vec<ListOffsetsTopic> {
-        vec![ListOffsetsTopic {
-            name: Arc::clone(&self.partition.topic),
-            partitions: vec![ListOffsetsPartition {
-                partition_index: self.partition.partition,
-                current_leader_epoch: LeaderEpoch::NONE,
-                timestamp,
-            }],
-        }]
+        let epoch = LeaderEpoch::NONE;
+        vec![ListOffsetsTopic::of(self.partition, epoch, timestamp)]
     }
 }
 
