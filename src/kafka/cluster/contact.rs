@@ -5,7 +5,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
@@ -15,6 +15,7 @@ use truemirror_domain::failover::source_liveness::{PROBE_TIMEOUT, SILENT, Silenc
 use truemirror_domain::side::Side;
 
 use super::{Cluster, Lane};
+use crate::mutex::lock;
 use crate::network::sign_of_life::SignOfLife;
 
 /// Probes begin after this much silence, so that one has ended when the silence has lasted 10 s.
@@ -80,7 +81,7 @@ impl Contact {
     /// Records that a broker of the cluster responded.
     pub fn answered(&self) {
         let earlier_error = {
-            let mut seen = self.seen();
+            let mut seen = lock(&self.seen);
             seen.last_answer = Some(Instant::now());
             seen.error.take()
         };
@@ -94,7 +95,7 @@ impl Contact {
     /// Records that the cluster has responded to another truemirror process. It is alive, even if
     /// this process cannot reach it.
     pub fn responded_elsewhere(&self) {
-        self.seen().last_answer = Some(Instant::now());
+        lock(&self.seen).last_answer = Some(Instant::now());
     }
 
     /// Records that another truemirror process has found a broker alive, although failed
@@ -107,10 +108,7 @@ impl Contact {
     /// response.
     pub fn failed(&self, error: &(dyn std::error::Error + 'static)) {
         let message = chain(error).to_string();
-        let is_first_failure = {
-            let mut seen = self.seen();
-            seen.error.replace(message.clone()).is_none()
-        };
+        let is_first_failure = lock(&self.seen).error.replace(message.clone()).is_none();
 
         if is_first_failure {
             warn!(
@@ -125,7 +123,7 @@ impl Contact {
 
     /// The current state.
     pub fn view(&self) -> ContactView {
-        let seen = self.seen();
+        let seen = lock(&self.seen);
         let last_sign = seen.last_answer.max(self.sign_of_life.latest());
         ContactView {
             reachable: seen.error.is_none() && seen.last_answer.is_some(),
@@ -137,7 +135,7 @@ impl Contact {
     /// Like `view`, but only responses to requests count. So the time keeps growing while a live
     /// cluster rejects our credentials, which monitoring needs to see.
     pub fn view_of_responses(&self) -> ContactView {
-        let since_last_answer = self.seen().last_answer.map(|at| at.elapsed());
+        let since_last_answer = lock(&self.seen).last_answer.map(|at| at.elapsed());
         ContactView {
             since_last_answer,
             ..self.view()
@@ -153,12 +151,12 @@ impl Contact {
         let since_last_answer = self.view().since_last_answer;
         Silence {
             lasted: since_last_answer.unwrap_or_else(|| self.created_at.elapsed()),
-            since_unanswered_probe: self.seen().unanswered_probe.map(|at| at.elapsed()),
+            since_unanswered_probe: lock(&self.seen).unanswered_probe.map(|at| at.elapsed()),
         }
     }
 
     pub fn note_unanswered_probe(&self, began_at: Instant) {
-        self.seen().unanswered_probe = Some(began_at);
+        lock(&self.seen).unanswered_probe = Some(began_at);
 
         // Without this, the failure would show only when a fetch reaches the request timeout.
         if self.is_down() && self.view().error.is_none() {
@@ -178,7 +176,7 @@ impl Contact {
         // An older connection can hang although its broker is up, so that proves nothing. The
         // failed ping closes it, and the next probe opens a new one.
         if connection.ping(PROBE_TIMEOUT).await.is_ok() {
-            self.seen().unanswered_probe = None;
+            lock(&self.seen).unanswered_probe = None;
             self.sign_of_life.note(Instant::now());
         }
     }
@@ -191,9 +189,5 @@ impl Contact {
             }
             sleep(PROBE_PAUSE).await;
         }
-    }
-
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

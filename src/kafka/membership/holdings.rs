@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::{Notify, watch};
 use truemirror_domain::assign::STATE_TOPIC;
@@ -14,6 +14,7 @@ use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::consumer_protocol::MemberData;
 
 use super::Lease;
+use crate::mutex::lock;
 use crate::network::connect::Address;
 
 /// The identity of one member, as it announced it when it last joined.
@@ -112,16 +113,8 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
-    fn revoking(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, u64>> {
-        self.revoking.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn offer(&self) -> Option<Arc<Offer>> {
-        let offer = self
-            .offer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()?;
+        let offer = lock(&self.offer).clone()?;
         let paths = self.paths.borrow().clone();
         Some(Arc::new(Offer::clone(&offer).with(paths)))
     }
@@ -180,8 +173,7 @@ impl GroupHandle {
     /// know about the change.
     pub fn set_offer(&self, offer: Offer) {
         let offer = Some(Arc::new(offer));
-        let known = self.mailbox.offer.lock();
-        let mut known = known.unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.mailbox.offer);
         if *known != offer {
             *known = offer;
             self.mailbox.offered.notify_one();
@@ -239,7 +231,7 @@ impl GroupHandle {
         round: u64,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) {
-        let mut revoking = self.mailbox.revoking();
+        let mut revoking = lock(&self.mailbox.revoking);
         for tp in partitions {
             if revoking.get(tp).is_some_and(|since| *since <= round) {
                 revoking.remove(tp);
@@ -285,12 +277,12 @@ impl GroupHandle {
 
     /// Marks the partition as revoking since this round.
     pub fn revoke(&self, partition: &TopicPartition, round: u64) {
-        self.mailbox.revoking().insert(partition.clone(), round);
+        lock(&self.mailbox.revoking).insert(partition.clone(), round);
     }
 
     /// True until the partition is released.
     pub fn is_revoking(&self, partition: &TopicPartition) -> bool {
-        self.mailbox.revoking().contains_key(partition)
+        lock(&self.mailbox.revoking).contains_key(partition)
     }
 }
 
@@ -329,7 +321,7 @@ impl OwnedPartitions {
     /// The partitions that no other member may get yet: those that are owned, and those that are
     /// revoked but not yet released.
     pub(super) fn owned_partitions(&self) -> BTreeSet<TopicPartition> {
-        let revoking = self.mailbox.revoking();
+        let revoking = lock(&self.mailbox.revoking);
         self.held.iter().chain(revoking.keys()).cloned().collect()
     }
 
@@ -339,7 +331,7 @@ impl OwnedPartitions {
     }
 
     pub(super) fn is_giving_up(&self) -> bool {
-        !self.mailbox.revoking().is_empty()
+        !lock(&self.mailbox.revoking).is_empty()
     }
 
     /// Applies a new assignment. Owned partitions that it does not contain become revoking. If the
@@ -347,7 +339,7 @@ impl OwnedPartitions {
     /// member may have owned them.
     pub(super) fn assign(&mut self, assigned: BTreeSet<TopicPartition>, continuity: Continuity) {
         self.round += 1;
-        let mut revoking = self.mailbox.revoking();
+        let mut revoking = lock(&self.mailbox.revoking);
         if continuity == Continuity::Unbroken {
             for lost in std::mem::take(&mut self.held) {
                 revoking.entry(lost).or_insert(self.round);
@@ -364,7 +356,7 @@ impl OwnedPartitions {
 
     /// Treats all revoking partitions as released, and returns them.
     pub(super) fn release_all_revoking(&mut self) -> Vec<TopicPartition> {
-        std::mem::take(&mut *self.mailbox.revoking())
+        std::mem::take(&mut *lock(&self.mailbox.revoking))
             .into_keys()
             .collect()
     }
@@ -384,7 +376,7 @@ impl OwnedPartitions {
             .partition(|tp| &*tp.topic == STATE_TOPIC);
         next.state = state.into_iter().map(|tp| tp.partition).collect();
         next.mirror = mirror.into_iter().collect();
-        next.revoking = self.mailbox.revoking().keys().cloned().collect();
+        next.revoking = lock(&self.mailbox.revoking).keys().cloned().collect();
 
         self.published.send_replace(Arc::new(next));
     }

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -22,6 +22,7 @@ use truemirror_wire::frame::{
     LENGTH_BYTES, SegmentedFrame, checked_length, response_correlation_id,
 };
 
+use crate::mutex::lock;
 use crate::network::errors::{LostReason, RequestError};
 
 /// The longest throttle time that one response can impose. After a response that far exceeds a byte
@@ -102,7 +103,7 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn state(&self) -> MutexGuard<'_, LinkState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Ends the connection with a reason, and fails all its requests.

@@ -1,7 +1,7 @@
 //! Sends requests to other truemirror processes (*peers*). This file keeps one connection to the
 //! listener of each, which it opens at the first request and reopens after it breaks.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
@@ -14,6 +14,7 @@ use truemirror_wire::mirror_rpc::{
 };
 use truemirror_wire::schema::Request;
 
+use crate::mutex::lock;
 use crate::network::connect::{Address, ConnectError};
 use crate::network::connection::{Connection, ConnectionOptions, RequestError};
 use crate::network::dial::Secured;
@@ -129,7 +130,7 @@ impl Peers {
         time_limit: Duration,
     ) -> Result<Connection, PeerError> {
         let slot = {
-            let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut slots = lock(&self.slots);
             Arc::clone(slots.entry(address.clone()).or_default())
         };
         let mut slot = slot.lock().await;

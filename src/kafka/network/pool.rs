@@ -3,7 +3,7 @@
 //! caller supplies the broker's address.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -16,6 +16,7 @@ use tracing::debug;
 use truemirror_domain::types::BrokerId;
 use truemirror_host::random::random;
 
+use crate::mutex::lock;
 use crate::network::backoff::Backoff;
 use crate::network::connect::{Address, Closing, Connect, ConnectError};
 use crate::network::connection::{Connection, ConnectionOptions, RequestError};
@@ -196,22 +197,16 @@ impl Dialing {
 }
 
 impl Slot {
-    fn established(&self) -> MutexGuard<'_, Option<(Address, Connection)>> {
-        self.established
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The connection, if it is usable.
     fn usable(&self) -> Option<Connection> {
-        let established = self.established();
+        let established = lock(&self.established);
         let (_, connection) = established.as_ref()?;
         connection.is_usable().then(|| connection.clone())
     }
 
     /// Closes the connection if it leads to another address than `address`.
     fn close_unless_at(&self, address: &Address) {
-        if let Some((_, connection)) = self.established().take_if(|(at, _)| at != address) {
+        if let Some((_, connection)) = lock(&self.established).take_if(|(at, _)| at != address) {
             debug!(peer = connection.peer(), %address, "broker has moved, connection closed");
             connection.close();
         }
@@ -242,13 +237,9 @@ impl Pool {
         }
     }
 
-    fn slots(&self) -> MutexGuard<'_, FxHashMap<Key, Arc<Slot>>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the connection of `key` if it is usable. Never connects.
     pub(crate) fn usable(&self, key: Key) -> Option<Connection> {
-        let slot = self.slots().get(&key).map(Arc::clone)?;
+        let slot = lock(&self.slots).get(&key).map(Arc::clone)?;
         slot.usable()
     }
 
@@ -259,7 +250,7 @@ impl Pool {
         key: Key,
         address: &Address,
     ) -> Result<Connection, ConnectError> {
-        let slot = Arc::clone(self.slots().entry(key).or_default());
+        let slot = Arc::clone(lock(&self.slots).entry(key).or_default());
         slot.close_unless_at(address);
         if let Some(connection) = slot.usable() {
             return Ok(connection);
@@ -290,7 +281,7 @@ impl Pool {
         let dialed = self.dial(key, address).await;
         match &dialed {
             Ok(connection) => {
-                *slot.established() = Some((address.clone(), connection.clone()));
+                *lock(&slot.established) = Some((address.clone(), connection.clone()));
                 dialing.note_success();
             }
             Err(error) => dialing.note_failure(address, error, self.options.backoff),
@@ -361,7 +352,7 @@ impl Pool {
     /// Closes the connections to brokers that have a new address. Another broker may listen at the
     /// old one.
     pub(crate) fn close_moved(&self, address_of: impl Fn(BrokerId) -> Option<Address>) {
-        for (key, slot) in self.slots().iter() {
+        for (key, slot) in lock(&self.slots).iter() {
             if let Key::Broker(id, _) = key
                 && let Some(address) = address_of(*id)
             {
@@ -372,7 +363,7 @@ impl Pool {
 
     /// Closes the connection of `key`, and forgets it.
     pub(crate) fn remove(&self, key: Key) {
-        let slot = self.slots().remove(&key);
+        let slot = lock(&self.slots).remove(&key);
         if let Some(connection) = slot.and_then(|slot| slot.usable()) {
             connection.close();
         }
@@ -380,8 +371,9 @@ impl Pool {
 
     /// Closes the connections to an address. Their requests fail immediately.
     pub(crate) fn close_at(&self, address: &Address) {
-        for slot in self.slots().values() {
-            if let Some((_, connection)) = slot.established().take_if(|(at, _)| at == address) {
+        for slot in lock(&self.slots).values() {
+            if let Some((_, connection)) = lock(&slot.established).take_if(|(at, _)| at == address)
+            {
                 connection.close();
             }
         }
@@ -389,7 +381,7 @@ impl Pool {
 
     /// True while a connection is being made, or a request has waited for longer than `limit`.
     pub(crate) fn is_stalled(&self, limit: Duration) -> bool {
-        self.slots().values().any(|slot| {
+        lock(&self.slots).values().any(|slot| {
             slot.dialing.try_lock().is_err()
                 || slot
                     .usable()
@@ -399,7 +391,7 @@ impl Pool {
 
     /// When the longest current throttling of an open connection ends.
     pub(crate) fn throttled_until(&self) -> Option<Instant> {
-        self.slots()
+        lock(&self.slots)
             .values()
             .filter_map(|slot| slot.usable()?.throttled_until())
             .max()
@@ -408,7 +400,7 @@ impl Pool {
     /// The open connections that a broker is currently throttling.
     pub(crate) fn muted(&self) -> Vec<Key> {
         let pause_end = |slot: &Slot| slot.usable()?.throttled_until();
-        let slots = self.slots();
+        let slots = lock(&self.slots);
         let muted = slots.iter().filter(|(_, slot)| pause_end(slot).is_some());
         muted.map(|(key, _)| *key).collect()
     }
@@ -420,8 +412,8 @@ impl Pool {
 
     /// Closes every connection.
     pub(crate) fn close(&self) {
-        for (_, slot) in self.slots().drain() {
-            if let Some((_, connection)) = slot.established().take() {
+        for (_, slot) in lock(&self.slots).drain() {
+            if let Some((_, connection)) = lock(&slot.established).take() {
                 connection.close();
             }
         }

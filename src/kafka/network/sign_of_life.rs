@@ -2,9 +2,11 @@
 //! because authentication was stuck or a quota throttled the connection. This keeps a live cluster
 //! from being treated as dead.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::time::Instant;
+
+use crate::mutex::lock;
 
 /// The latest sign of life of one cluster. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -12,15 +14,11 @@ pub(crate) struct SignOfLife(Arc<Mutex<Option<Instant>>>);
 
 impl SignOfLife {
     pub(crate) fn note(&self, seen_at: Instant) {
-        let mut latest = self.lock();
+        let mut latest = lock(&self.0);
         *latest = latest.max(Some(seen_at));
     }
 
     pub(crate) fn latest(&self) -> Option<Instant> {
-        *self.lock()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.0)
     }
 }

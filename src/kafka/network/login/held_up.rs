@@ -2,10 +2,11 @@
 //! has failed, on a broker that had responded. This shows that the cluster is alive, so that an
 //! authentication problem is not mistaken for an outage.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use tokio::time::Instant;
 
+use crate::mutex::lock;
 use crate::network::sign_of_life::SignOfLife;
 
 /// An authentication attempt that has not succeeded, although its broker is alive.
@@ -32,19 +33,15 @@ impl HeldUpLogins {
     /// the records that were not yet mirrored from a source that it considers dead.
     pub(super) fn note(&self, login: HeldUpLogin) {
         self.sign_of_life.note(login.answered_at);
-        *self.lock() = Some(login);
+        *lock(&self.last) = Some(login);
     }
 
     pub(super) fn note_success(&self) {
-        *self.lock() = None;
+        *lock(&self.last) = None;
     }
 
     /// The last stuck or failed attempt. `None` if an authentication has succeeded since.
     pub(crate) fn last(&self) -> Option<HeldUpLogin> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<HeldUpLogin>> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.last).clone()
     }
 }

@@ -17,7 +17,7 @@ mod token_response;
 
 use std::fmt;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -38,6 +38,7 @@ use self::held_up::{HeldUpLogin, HeldUpLogins};
 use self::kerberos::Kerberos;
 use self::oauth::TokenSource;
 use self::refusals::Refusals;
+use crate::mutex::lock;
 use crate::network::connection::{Connection, LostReason, RequestError, WeakConnection};
 pub use crate::network::errors::LoginError;
 use crate::record_format::printable;
@@ -189,10 +190,6 @@ impl Login {
         }
     }
 
-    fn refusals(&self) -> MutexGuard<'_, Refusals> {
-        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Authenticates with this secret. Each request has the time limit `timeout`. Returns the
     /// session lifetime, if it is limited.
     async fn log_in(
@@ -211,26 +208,25 @@ impl Login {
         // wrong secret causes only one rejection. Check again after waiting for the lock, because
         // the previous attempt may have shown that the secret is right or wrong.
         let mut first_login = None;
-        if !self.refusals().is_accepted(&key) {
+        if !lock(&self.refusals).is_accepted(&key) {
             first_login = tokio::time::timeout(FIRST_LOGIN_LIMIT, self.first_login.lock())
                 .await
                 .ok();
             if let Some(paused) = self.paused(broker, &key) {
                 return Err(paused);
             }
-            if self.refusals().is_accepted(&key) {
+            if lock(&self.refusals).is_accepted(&key) {
                 first_login = None;
             }
         }
 
         let outcome = self.exchange(connection, &secret, timeout).await;
         match &outcome {
-            Ok(_) => self.refusals().note_accepted(broker, &key),
+            Ok(_) => lock(&self.refusals).note_accepted(broker, &key),
             Err(error) if error.is_refusal() => {
                 let now = Instant::now();
                 let jitter = rand::random();
-                self.refusals()
-                    .note_refused(broker, &key, error, now, jitter);
+                lock(&self.refusals).note_refused(broker, &key, error, now, jitter);
                 if let Some(Secrets::Token(tokens)) = self.secrets() {
                     tokens.forget();
                 }
@@ -252,7 +248,7 @@ impl Login {
 
     /// The error for an attempt that must back off after a rejection.
     fn paused(&self, broker: &str, key: &Secret) -> Option<LoginError> {
-        let pause = self.refusals().pause(broker, key, Instant::now());
+        let pause = lock(&self.refusals).pause(broker, key, Instant::now());
         pause.map(|(pause, last)| LoginError::Paused { pause, last })
     }
 

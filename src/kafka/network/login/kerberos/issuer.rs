@@ -2,7 +2,7 @@
 //! It caches one ticket-granting ticket for each realm. The caller caches the service tickets.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -14,6 +14,7 @@ use super::credentials::Credentials;
 use super::enctypes::KdcRequest;
 use super::kdc::{Answer, Kdcs, is_same_kdc};
 use super::messages::{self, Lookup, MessageError, RequestParams, Ticket, TicketRequest};
+use crate::mutex::lock;
 
 /// Breaks a cycle of KDCs that refer to each other.
 const MOST_REFERRALS: usize = 10;
@@ -74,17 +75,13 @@ impl Issuer {
         read.await.map_err(|error| error.to_string())?
     }
 
-    fn granting(&self) -> MutexGuard<'_, BTreeMap<String, GrantingTicket>> {
-        self.granting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The cached ticket-granting ticket for `realm`. Runs `request` only if a new one is due.
     async fn cached_or(
         &self,
         realm: &str,
         request: impl Future<Output = Result<Ticket, NoTicket>> + Send,
     ) -> Result<Ticket, NoTicket> {
-        let kept = Arc::clone(self.granting().entry(realm.to_owned()).or_default());
+        let kept = Arc::clone(lock(&self.granting).entry(realm.to_owned()).or_default());
         let mut kept = kept.lock().await;
 
         let requested_at = Instant::now();
@@ -225,7 +222,7 @@ impl Search<'_> {
         if !refusal.is_unknown_service() {
             // The realm may have a new key, with which it cannot decrypt the cached ticket-granting
             // ticket. Drop that ticket, so that the next attempt gets a new one.
-            self.issuer.granting().remove(realm);
+            lock(&self.issuer.granting).remove(realm);
             return Err(explain(refusal));
         }
 

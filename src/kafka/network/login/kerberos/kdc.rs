@@ -4,13 +4,15 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
+
+use crate::mutex::lock;
 
 const LARGEST_BYTES: u64 = 1 << 20;
 
@@ -59,13 +61,13 @@ impl Kdcs {
 
     /// The KDCs of the last message, in the order in which they are asked.
     pub(super) fn names(&self) -> Vec<String> {
-        self.memory().order()
+        lock(&self.memory).order()
     }
 
     /// The first response from any of `listed`. The error names each KDC with its failure.
     pub(super) async fn ask(&self, listed: &[String], message: &[u8]) -> Result<Answer, String> {
         let order = {
-            let mut memory = self.memory();
+            let mut memory = lock(&self.memory);
             memory.listed = listed.to_vec();
             memory.order()
         };
@@ -74,7 +76,7 @@ impl Kdcs {
         let answer = first_success(attempts).await;
         let answer = answer.map_err(|failures| failures.join("; "))?;
 
-        let mut memory = self.memory();
+        let mut memory = lock(&self.memory);
         memory.preferred.retain(|kdc| !listed.contains(kdc));
         memory.preferred.insert(answer.kdc.clone());
         Ok(answer)
@@ -123,10 +125,6 @@ impl Kdcs {
             return Err(io::Error::other("it is out of service"));
         }
         Ok(response)
-    }
-
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

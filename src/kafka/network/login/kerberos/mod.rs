@@ -16,7 +16,7 @@ mod messages;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -33,6 +33,7 @@ use self::enctypes::KdcRequest;
 use self::issuer::Issuer;
 use self::messages::{MessageError, Ticket};
 use super::{Exchange, LoginError};
+use crate::mutex::lock;
 
 pub(super) const MECHANISM: &str = "GSSAPI";
 
@@ -55,10 +56,6 @@ struct Service {
 struct Request {
     ended: CancellationToken,
     _task: JoinSet<()>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Request {
