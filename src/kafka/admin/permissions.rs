@@ -6,12 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka_protocol::messages::FindCoordinatorRequest;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{DescribeTransactionsRequest, MetadataRequest};
+use kafka_protocol::messages::{DescribeTransactionsRequest, FindCoordinatorRequest};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;
 
+use crate::cluster::{Topics, metadata_request};
 use crate::network::connection::{Connection, RequestError};
 
 /// An ACL operation.
@@ -93,7 +92,8 @@ pub async fn allowed(
 ) -> Result<BTreeMap<Arc<str>, i32>, RequestError> {
     let mut operations = BTreeMap::new();
     for chunk in topics.chunks(AT_ONCE) {
-        let request = metadata_request(chunk).with_include_topic_authorized_operations(true);
+        let request = metadata_request(Topics::Named(chunk.to_vec()))
+            .with_include_topic_authorized_operations(true);
         let response = connection.call(&request, timeout).await?;
 
         for topic in response.topics {
@@ -130,7 +130,8 @@ pub async fn visibility(
 ) -> Result<BTreeMap<Arc<str>, Visibility>, RequestError> {
     let mut answers = BTreeMap::new();
     for chunk in topics.chunks(AT_ONCE) {
-        let response = connection.call(&metadata_request(chunk), timeout).await?;
+        let request = metadata_request(Topics::Named(chunk.to_vec()));
+        let response = connection.call(&request, timeout).await?;
 
         for topic in response.topics {
             let answer = match ErrorCode(topic.error_code) {
@@ -171,14 +172,6 @@ pub async fn may_describe_transactional_ids(
         }
     }
     Ok(answers)
-}
-
-/// Asks for these topics by name, and creates none.
-fn metadata_request(topics: &[Arc<str>]) -> MetadataRequest {
-    let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
-    MetadataRequest::default()
-        .with_topics(Some(topics.iter().map(named).collect()))
-        .with_allow_auto_topic_creation(false)
 }
 
 pub fn operation_names(operations: &[Operation]) -> Vec<&'static str> {

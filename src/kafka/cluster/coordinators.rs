@@ -5,11 +5,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kafka_protocol::messages::MetadataRequest;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use truemirror_domain::types::BrokerId;
-use truemirror_wire::api::admin::text;
 
+use super::leaders::{Topics, metadata_request};
 use crate::network::connection::{Connection, RequestError};
 
 pub(crate) const CONSUMER_OFFSETS: &str = "__consumer_offsets";
@@ -30,10 +28,7 @@ pub(crate) async fn read_coordinators(
     internal_topic: &str,
     timeout: Duration,
 ) -> Result<Coordinators, RequestError> {
-    let topic = MetadataRequestTopic::default().with_name(Some(text(internal_topic)));
-    let request = MetadataRequest::default()
-        .with_topics(Some(vec![topic]))
-        .with_allow_auto_topic_creation(false);
+    let request = metadata_request(Topics::Named(vec![internal_topic.into()]));
     let response = connection.call(&request, timeout).await?;
 
     let brokers = response.brokers.iter();

@@ -1,18 +1,41 @@
 //! The client's metadata cache (`Leaders`): the brokers, topics, partitions and leaders of a
 //! cluster. It also has the rules for merging a new Metadata response into the cache, so that a
-//! stale response does not bring back an old leader.
+//! stale response does not bring back an old leader. The Metadata request is built here too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use kafka_protocol::messages::{BrokerId as Id, MetadataResponse};
+use kafka_protocol::messages::{BrokerId as Id, MetadataRequest, MetadataResponse};
 use tokio::time::Instant;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use truemirror_wire::api::admin::text;
 use truemirror_wire::error_code::ErrorCode;
 
 use crate::network::connect::Address;
+
+/// Which topics a refresh asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Topics {
+    /// All topics that we may describe.
+    All,
+    /// The named topics. An empty list asks for the brokers only.
+    Named(Vec<Arc<str>>),
+}
+
+/// A Metadata request that creates no topic.
+pub fn metadata_request(topics: Topics) -> MetadataRequest {
+    let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
+    let named_topics = match topics {
+        Topics::All => None,
+        Topics::Named(names) => Some(names.iter().map(named).collect()),
+    };
+    MetadataRequest::default()
+        .with_topics(named_topics)
+        .with_allow_auto_topic_creation(false)
+}
 
 /// One broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,6 +135,11 @@ impl Metadata {
     pub fn id_of(&self, topic: &str) -> Option<TopicId> {
         let topic = self.topics.get(topic)?;
         (topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).then_some(topic.topic_id)
+    }
+
+    /// The partition, if the response lists it.
+    pub fn partition(&self, tp: &TopicPartition) -> Option<&PartitionMetadata> {
+        self.topics.get(&tp.topic)?.partitions.get(&tp.partition)
     }
 }
 

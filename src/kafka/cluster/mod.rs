@@ -24,12 +24,11 @@ mod unresponsive_brokers;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt;
 use kafka_protocol::messages::MetadataRequest;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -38,14 +37,16 @@ use tracing::{debug, info};
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_host::random::{random, shuffle};
-use truemirror_wire::api::admin::text;
 
 use self::absence::{TopicPresence, shows_any_topic};
 pub use self::options::ClusterOptions;
 pub use crate::cluster::error::ClusterError;
 use crate::cluster::finished_ranges::FinishedRanges;
 use crate::cluster::leaders::LowerEpochs;
-pub use crate::cluster::leaders::{Leaders, Metadata, Node, PartitionMetadata, TopicMetadata};
+pub use crate::cluster::leaders::{
+    Leaders, Metadata, Node, PartitionMetadata, TopicMetadata, Topics, metadata_request,
+};
+use crate::mutex::lock;
 use crate::network::connect::{Address, BadAddress, Connect, ConnectError, TcpConnector};
 use crate::network::connection::{Connection, ConnectionOptions, LostReason, RequestError};
 use crate::network::errors::is_access_failure;
@@ -76,15 +77,6 @@ fn log_first_contact(options: &ClusterOptions, cluster_id: &Arc<str>, connection
         let cluster = options.name();
         info!(cluster, %side, %cluster_id, peer = connection.peer(), "first contact");
     }
-}
-
-/// Which topics a refresh asks for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Topics {
-    /// All topics that we may describe.
-    All,
-    /// The named topics. An empty list asks for the brokers only.
-    Named(Vec<Arc<str>>),
 }
 
 /// The state that all handles on a cluster and its background refresh share.
@@ -245,14 +237,12 @@ impl Cluster {
     /// reads share groups uses this one cache, so that the estimate of what a failover would
     /// reprocess agrees with the offsets that are synced.
     pub(crate) fn finished_ranges(&self) -> MutexGuard<'_, FinishedRanges> {
-        let ranges = self.inner.finished_ranges.lock();
-        ranges.unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner.finished_ranges)
     }
 
     /// The share groups whose last request has timed out.
     pub(crate) fn slow_share_groups(&self) -> MutexGuard<'_, BTreeSet<Arc<str>>> {
-        let groups = self.inner.slow_share_groups.lock();
-        groups.unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner.slow_share_groups)
     }
 
     pub(crate) async fn broker_on(
@@ -345,7 +335,7 @@ impl Cluster {
     /// any yet. An empty listing is then an error until it has persisted for longer than a broker
     /// takes to start.
     pub fn expect_topics(&self) {
-        *self.inner.presence() = TopicPresence::HasTopics;
+        *lock(&self.inner.presence) = TopicPresence::HasTopics;
     }
 
     /// Requests a refresh of the topics of interest in the background. It begins at once, or a
@@ -389,7 +379,7 @@ impl Cluster {
             has_stale_topic
         });
 
-        *self.inner.interest() = topics.into_iter().collect();
+        *lock(&self.inner.interest) = topics.into_iter().collect();
         if has_new_topic {
             self.request_refresh();
         }
@@ -410,27 +400,7 @@ impl Cluster {
     }
 }
 
-/// A Metadata request that creates no topic.
-pub fn metadata_request(topics: Topics) -> MetadataRequest {
-    let named = |name: &Arc<str>| MetadataRequestTopic::default().with_name(Some(text(name)));
-    let named_topics = match topics {
-        Topics::All => None,
-        Topics::Named(names) => Some(names.iter().map(named).collect()),
-    };
-    MetadataRequest::default()
-        .with_topics(named_topics)
-        .with_allow_auto_topic_creation(false)
-}
-
 impl ClusterState {
-    fn interest(&self) -> MutexGuard<'_, Vec<Arc<str>>> {
-        self.interest.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn presence(&self) -> MutexGuard<'_, TopicPresence> {
-        self.presence.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn broker(&self, id: BrokerId, lane: PoolLane) -> Result<Connection, ConnectError> {
         let node = self.leaders.borrow().brokers.get(&id).cloned();
         let Node { address, .. } = node.ok_or(ConnectError::UnknownBroker { id })?;
@@ -454,7 +424,7 @@ impl ClusterState {
             .map(|(position, address)| (Key::Bootstrap(position, lane), address.clone()))
             .collect();
 
-        let preferred = self.preferred().map(|id| Key::Broker(id, lane));
+        let preferred = lock(&self.preferred).map(|id| Key::Broker(id, lane));
         known.sort_by_key(|(key, _)| Some(*key) != preferred);
         let candidates = known.iter().chain(&bootstrap);
         let mut open_connections = candidates.filter_map(|(key, _)| self.pool.usable(*key));
@@ -516,7 +486,7 @@ impl ClusterState {
                     self.is_replaced.store(false, Ordering::Relaxed);
 
                     let is_believed = if is_for_all_topics || shows_any_topic(&metadata) {
-                        self.presence().accepts_listing(&metadata, Instant::now())
+                        lock(&self.presence).accepts_listing(&metadata, Instant::now())
                     } else {
                         self.confirms_absence(&metadata, &connection).await
                     };
@@ -572,7 +542,7 @@ impl ClusterState {
 
         // The broker may have received its topics between the two requests.
         let is_back = |name: &Arc<str>| listing.id_of(name) == Some(leaders.topic_id(name));
-        self.presence().accepts_listing(&listing, Instant::now())
+        lock(&self.presence).accepts_listing(&listing, Instant::now())
             && !vanished.into_iter().any(is_back)
     }
 
@@ -608,7 +578,7 @@ impl ClusterState {
     /// Converts a connection failure to a `ClusterError`, and records whether the last address that
     /// was tried belongs to another cluster.
     fn note_connect_error(&self, source: ConnectError) -> ClusterError {
-        self.presence().note_failure();
+        lock(&self.presence).note_failure();
         if let ConnectError::AnotherCluster { .. } = source.decisive() {
             self.is_replaced.store(true, Ordering::Relaxed);
         }
@@ -663,10 +633,7 @@ impl ClusterState {
         }
 
         self.leaders.send_if_modified(|leaders| {
-            let mut lower = self
-                .lower_epochs
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut lower = lock(&self.lower_epochs);
             for topic in lower.expired(leaders, metadata, Instant::now()) {
                 info!(
                     side = %self.options.side, %topic,
@@ -703,7 +670,7 @@ async fn keep_fresh(inner: Arc<ClusterState>, stop: CancellationToken) {
 
             let mut failures = 0_u32;
             loop {
-                let topics = inner.interest().clone();
+                let topics = lock(&inner.interest).clone();
                 let Err(error) = inner.refresh(Topics::Named(topics)).await else {
                     break;
                 };

@@ -3,7 +3,7 @@
 //! handle is also sent to other brokers, and the connections to a broker are closed once Metadata
 //! no longer lists it.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -12,6 +12,7 @@ use truemirror_domain::types::BrokerId;
 use truemirror_wire::schema::Request;
 
 use super::{Cluster, ClusterState, Lane, Metadata};
+use crate::mutex::lock;
 use crate::network::connection::{Connection, RequestError};
 use crate::network::pool::Key;
 
@@ -39,12 +40,6 @@ impl Cluster {
 }
 
 impl ClusterState {
-    pub(super) fn preferred(&self) -> MutexGuard<'_, Option<BrokerId>> {
-        self.preferred
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sends `request` on `first`, and also to other brokers if `first` is slow. Returns the
     /// outcome of `first` or an earlier response of another broker, with the connection that it
     /// came from.
@@ -69,7 +64,7 @@ impl ClusterState {
                     let key = Key::Broker(id, Lane::Control.into());
                     let connection = self.pool.connection(key, &node.address).await.ok()?;
                     let response = connection.call(request, limit).await.ok()?;
-                    *self.preferred() = Some(id);
+                    *lock(&self.preferred) = Some(id);
                     Some((connection, Ok(response)))
                 });
             }
