@@ -2,10 +2,10 @@
 //! addresses side by side. The `Connect` trait lets TLS and tests supply other kinds of streams.
 //! The Kafka protocol, pooling and retries are handled by the layers above.
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -62,15 +62,6 @@ pub struct TcpConnector {
     pub socket_buffer_bytes: Option<u32>,
     /// Turns names into addresses.
     pub resolve: Resolve,
-}
-
-impl fmt::Debug for TcpConnector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TcpConnector")
-            .field("connect_timeout", &self.connect_timeout)
-            .field("socket_buffer_bytes", &self.socket_buffer_bytes)
-            .finish_non_exhaustive()
-    }
 }
 
 impl TcpConnector {

@@ -84,14 +84,6 @@ pub struct Pending<R: Request> {
 /// The channel for the response, or why the request was not queued.
 type Queued<T> = Result<oneshot::Receiver<Result<T, RequestError>>, RequestError>;
 
-impl<R: Request> fmt::Debug for Pending<R> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pending")
-            .field("api", &R::NAME)
-            .finish_non_exhaustive()
-    }
-}
-
 impl<R: Request> Future for Pending<R> {
     type Output = Result<R::Response, RequestError>;
 
@@ -231,13 +223,7 @@ impl Connection {
         expected_bytes: usize,
     ) -> Pending<R> {
         let max_version = *R::VERSIONS.end();
-        self.enqueue_in(
-            Purpose::Usual,
-            request,
-            max_version,
-            timeout,
-            expected_bytes,
-        )
+        self.enqueue_in(request, max_version, timeout, expected_bytes)
     }
 
     /// Queues a Fetch. With `by_name` the request contains topic names. Otherwise it contains topic
@@ -260,18 +246,11 @@ impl Connection {
         // more than the frame's announced length is ever reserved.
         let record_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
         let expected_bytes = record_bytes.saturating_mul(2);
-        self.enqueue_in(
-            Purpose::Usual,
-            request,
-            max_version,
-            timeout,
-            expected_bytes,
-        )
+        self.enqueue_in(request, max_version, timeout, expected_bytes)
     }
 
     fn enqueue_in<R: Request>(
         &self,
-        purpose: Purpose,
         request: &R,
         max_version: i16,
         timeout: Duration,
@@ -286,6 +265,7 @@ impl Connection {
             .and_then(|version| {
                 let version = version.min(max_version);
                 let decode = decode_response::<R>;
+                let purpose = Purpose::Usual;
                 self.handle
                     .enqueue(purpose, request, version, timeout, expected_bytes, decode)
             });
@@ -303,16 +283,10 @@ impl Connection {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
-        let max_version = *R::VERSIONS.end();
-        let expected_bytes = self.handle.options.expected_bytes;
-        self.enqueue_in(
-            Purpose::Login,
-            request,
-            max_version,
-            timeout,
-            expected_bytes,
-        )
-        .await
+        let version = self.version_of::<R>()?;
+        self.handle
+            .enqueue_for_login(request, version, timeout, decode_response::<R>)
+            .await
     }
 
     /// Holds back all requests except those for authentication, and sends them when the returned
@@ -362,13 +336,8 @@ impl Connection {
             return self.enqueue(request, timeout);
         }
 
-        self.enqueue_in(
-            Purpose::Usual,
-            request,
-            LAST_WITH_ADDED_PARTITIONS,
-            timeout,
-            self.handle.options.expected_bytes,
-        )
+        let expected_bytes = self.handle.options.expected_bytes;
+        self.enqueue_in(request, LAST_WITH_ADDED_PARTITIONS, timeout, expected_bytes)
     }
 
     /// Queues `request` and waits for its response. If the queue is full, it first waits for room,
@@ -532,6 +501,19 @@ impl Handle {
         }
     }
 
+    /// Queues a request that sets up the session. It has no topic names to translate.
+    fn enqueue_for_login<R: Request>(
+        self: &Arc<Self>,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+        decode: fn(i16, &mut Reader) -> Result<R::Response, DecodeError>,
+    ) -> Pending<R> {
+        let expected_bytes = self.options.expected_bytes;
+        let purpose = Purpose::Login;
+        self.pending(self.enqueue(purpose, request, version, timeout, expected_bytes, decode))
+    }
+
     fn enqueue<R: Request>(
         &self,
         purpose: Purpose,
@@ -627,16 +609,8 @@ async fn negotiate(handle: &Arc<Handle>, timeout: Duration) -> Result<Versions, 
     let mut version = max;
 
     loop {
-        let expected_bytes = handle.options.expected_bytes;
-        let outcome = handle.enqueue(
-            Purpose::Login,
-            &request,
-            version,
-            timeout,
-            expected_bytes,
-            read_versions,
-        );
-        let response = handle.pending::<ApiVersionsRequest>(outcome).await?;
+        let pending = handle.enqueue_for_login(&request, version, timeout, read_versions);
+        let response = pending.await?;
         let code = ErrorCode(response.error_code);
         if code.is_none() {
             let range = |api: &api_versions_response::ApiVersion| {

@@ -217,7 +217,6 @@ impl Secured {
 }
 
 /// Opens TLS streams over TCP. The handshake has the same time limit as the TCP connection.
-#[derive(Debug)]
 struct TlsOver {
     tcp: TcpConnector,
     tls: TlsClient,
