@@ -80,7 +80,7 @@ impl AdminError {
 }
 
 /// Reads the error code and the message of a response.
-pub(crate) fn outcome(code: i16, message: Option<&StrBytes>) -> Result<(), Refusal> {
+pub fn outcome(code: i16, message: Option<&StrBytes>) -> Result<(), Refusal> {
     let message = message.map(|message| message.as_str().into());
     let outcome = ErrorCode(code).ok();
     outcome.map_err(|code| Refusal { code, message })
@@ -96,7 +96,7 @@ pub(crate) fn ensure_accepted(
     outcome(code, message).map_err(|refusal| refused(api, subject, refusal))
 }
 
-pub(super) fn refused(api: &'static str, subject: &str, refusal: Refusal) -> AdminError {
+pub(crate) fn refused(api: &'static str, subject: &str, refusal: Refusal) -> AdminError {
     AdminError::Refused {
         api,
         subject: subject.into(),

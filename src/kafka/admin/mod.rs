@@ -48,8 +48,8 @@ pub use self::configs::{
     describe_broker_configs, describe_configs, describe_some_configs, effective, to_be_copied,
     topic_configs, validate_topic_configs, with_defaults_of,
 };
-pub use self::errors::{AdminError, Refusal, is_retriable_admin_error};
-pub(crate) use self::errors::{ensure_accepted, left_out, outcome};
+pub use self::errors::{AdminError, Refusal, is_retriable_admin_error, outcome};
+pub(crate) use self::errors::{ensure_accepted, left_out, refused};
 pub use self::topics::{
     Creatable, NewTopic, creatable_topic, create_partitions, create_topic, create_topics,
     delete_topic,

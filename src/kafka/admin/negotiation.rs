@@ -48,18 +48,22 @@ pub struct AcceptedTopic {
     pub concessions: Vec<Concession>,
 }
 
+impl AcceptedTopic {
+    /// A topic for which nothing has been given up yet.
+    fn new(topic: NewTopic, creatable: Creatable) -> Self {
+        Self {
+            topic,
+            creatable,
+            concessions: Vec::new(),
+        }
+    }
+}
+
 /// Converts a wanted topic that the cluster has accepted as it is. No validation request was sent,
 /// so nothing was given up and `creatable` is empty.
 impl From<WantedTopic> for AcceptedTopic {
     fn from(wanted: WantedTopic) -> Self {
-        Self {
-            topic: wanted.topic,
-            creatable: Creatable {
-                replication_factor: None,
-                configs: Values::new(),
-            },
-            concessions: Vec::new(),
-        }
+        Self::new(wanted.topic, Creatable::default())
     }
 }
 
@@ -122,11 +126,7 @@ impl Negotiator<'_> {
     #[truemirror_host::boxed]
     pub async fn new_topic(&self, wanted: &WantedTopic) -> Result<AcceptedTopic, AdminError> {
         if let Ok(creatable) = self.validate_creation(&wanted.topic).await? {
-            return Ok(AcceptedTopic {
-                topic: wanted.topic.clone(),
-                creatable,
-                concessions: Vec::new(),
-            });
+            return Ok(AcceptedTopic::new(wanted.topic.clone(), creatable));
         }
 
         let mut accepted = self.least_topic(wanted).await?;
@@ -153,13 +153,7 @@ impl Negotiator<'_> {
             .retain(|(key, _)| wanted.required.contains(key));
 
         let first_rejection = match self.validate_creation(&topic).await? {
-            Ok(creatable) => {
-                return Ok(AcceptedTopic {
-                    topic,
-                    creatable,
-                    concessions: Vec::new(),
-                });
-            }
+            Ok(creatable) => return Ok(AcceptedTopic::new(topic, creatable)),
             Err(rejection) => rejection,
         };
 
@@ -298,10 +292,7 @@ impl Negotiator<'_> {
             // This error means that the request is acceptable, because the controller applies its
             // quota only after the configs and the policy have passed.
             Err(error) if error.code() == Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED) => {
-                Ok(Ok(Creatable {
-                    replication_factor: None,
-                    configs: Values::new(),
-                }))
+                Ok(Ok(Creatable::default()))
             }
             outcome => answer(outcome),
         }

@@ -15,7 +15,7 @@ use truemirror_domain::topics::desired::{
 };
 use truemirror_domain::types::TopicId;
 
-use super::configs::{Configs, effective};
+use super::configs::{Configs, default_values, effective};
 use super::errors::AdminError;
 use super::negotiation::{KnownBatchLimit, Negotiator, WantedTopic};
 use super::topics::{NewTopic, create_topic};
@@ -69,10 +69,7 @@ impl NewCopy<'_> {
         );
         configs.extend(self.tiering.clone());
 
-        let entries = self.defaults.iter();
-        let inherited: Values = entries
-            .filter_map(|(key, entry)| Some((Arc::clone(key), entry.default.clone()?)))
-            .collect();
+        let inherited = default_values(self.defaults);
         let missing = missing_holds(&overrides, &inherited).into_iter();
 
         WantedTopic {

@@ -49,7 +49,7 @@ pub async fn create_topic(
 }
 
 /// A topic as it would be created.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Creatable {
     /// The number of replicas that each partition would have, if the broker reports it.
     pub replication_factor: Option<i16>,

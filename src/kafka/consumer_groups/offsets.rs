@@ -30,9 +30,7 @@ use crate::consumer_groups::commit_lanes::CommitLane;
 use crate::consumer_groups::committed::GROUPS_AT_ONCE;
 pub use crate::consumer_groups::committed::{Committed, GroupOffsets, is_retriable_group_error};
 use crate::consumer_groups::share_lanes::read_share_offsets;
-use crate::consumer_groups::share_offsets::{
-    alter_share_offsets, fetch_share_offsets, knows_share_groups,
-};
+use crate::consumer_groups::share_offsets::{alter_share_offsets, knows_share_groups};
 use crate::network::connect::ConnectError;
 use crate::network::connection::{Connection, RequestError};
 use crate::offsets::OffsetKind;
@@ -191,27 +189,10 @@ async fn read_consumer_groups(
     }
 
     groups.unstable = u64::try_from(unstable.len()).unwrap_or(u64::MAX);
-    let rest = read_offsets(connection, &unstable, &[], timeout).await?;
+    let rest = fetch_offsets(connection, &unstable, timeout).await?;
     groups.offsets.extend(rest);
     groups.open = unstable;
     Ok(groups)
-}
-
-/// Reads the committed offsets of consumer groups and share groups, in as many requests as
-/// necessary.
-///
-/// # Errors
-/// [`RequestError`] if the broker does not respond.
-#[truemirror_host::boxed]
-pub async fn read_offsets(
-    connection: &Connection,
-    consumers: &[Arc<str>],
-    shares: &[Arc<str>],
-    timeout: Duration,
-) -> Result<Vec<(Arc<str>, GroupOffsets)>, RequestError> {
-    let mut offsets = fetch_offsets(connection, consumers, timeout).await?;
-    offsets.extend(fetch_share_offsets(connection, shares, timeout).await?);
-    Ok(offsets)
 }
 
 /// Asks a broker for the committed offsets of groups that it coordinates. Share groups are read as
@@ -229,7 +210,7 @@ pub async fn read_offsets_at(
     let connection = cluster.broker(coordinator, Lane::Groups).await?;
     let (shares, consumers): (Vec<_>, Vec<_>) = groups.iter().cloned().partition(is_share);
 
-    let mut offsets = read_offsets(&connection, &consumers, &[], timeout).await?;
+    let mut offsets = fetch_offsets(&connection, &consumers, timeout).await?;
     if knows_share_groups(&connection) {
         offsets.extend(read_share_offsets(cluster, coordinator, &shares, timeout).await);
     }

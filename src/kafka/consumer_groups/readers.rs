@@ -26,7 +26,7 @@ use crate::cluster::tools::in_prose;
 use crate::cluster::{Cluster, Lane};
 use crate::consumer_groups::committed::GROUPS_AT_ONCE;
 use crate::consumer_groups::listing::{IncompleteListing, check_coverage};
-use crate::consumer_groups::offsets::{GroupCallError, list_groups, read_offsets};
+use crate::consumer_groups::offsets::{GroupCallError, fetch_offsets, list_groups};
 use crate::consumer_groups::share_lanes::read_share_offsets;
 use crate::consumer_groups::share_offsets::knows_share_groups;
 use crate::network::connection::Connection;
@@ -245,7 +245,7 @@ pub async fn readers_at(
     committing_groups.extend(active.kip_848);
 
     // Committed offsets count too, because a group has no assignment during a rebalance.
-    let mut commits = read_offsets(&connection, &committing_groups, &[], timeout).await?;
+    let mut commits = fetch_offsets(&connection, &committing_groups, timeout).await?;
     commits.extend(read_share_offsets(cluster, broker, &active.shares, timeout).await);
     for (group, offsets) in commits {
         let reader = readers.entry(group).or_default();

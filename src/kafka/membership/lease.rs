@@ -6,13 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use truemirror_host as host;
-
 /// The time since the machine was started, with the time that it slept (CLOCK_BOOTTIME). A process
 /// that was frozen, or whose machine was suspended, must notice that time has passed.
-pub fn boot_time() -> Duration {
-    host::boot_time()
-}
+pub use truemirror_host::boot_time;
 
 /// The value of `Lease::contact` if the member has had no contact yet, or its membership has ended.
 const CLOSED: u64 = 0;

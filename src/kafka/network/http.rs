@@ -201,7 +201,7 @@ fn build_request(
 }
 
 /// The error for an endpoint that gave no response.
-fn failed(endpoint: &str, error: &(dyn std::error::Error + 'static)) -> HttpError {
+pub(super) fn failed(endpoint: &str, error: &(dyn std::error::Error + 'static)) -> HttpError {
     HttpError::Unresponsive {
         endpoint: endpoint.to_owned(),
         words: chain(error).to_string(),

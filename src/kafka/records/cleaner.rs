@@ -25,8 +25,8 @@ use truemirror_wire::fillers::is_filler;
 use truemirror_wire::records::{Records, RecordsError};
 
 use crate::admin::{
-    AdminError, Configs, Refusal, describe_broker_configs, describe_some_configs, effective,
-    is_retriable_admin_error, topic_configs, validate_topic_configs,
+    AdminError, Configs, describe_broker_configs, describe_some_configs, effective,
+    is_retriable_admin_error, left_out, refused, topic_configs, validate_topic_configs,
 };
 use crate::cluster::{Cluster, Lane};
 use crate::network::connection::Connection;
@@ -67,10 +67,6 @@ pub enum CleanerError {
     Request(RequestError),
     #[error("{}", chain(.0))]
     Admin(AdminError),
-    #[error("DescribeConfigs of topic {topic} was refused: {refusal}")]
-    ConfigsRefused { topic: Arc<str>, refusal: Refusal },
-    #[error("the response to DescribeConfigs does not contain topic {topic}")]
-    ConfigsLeftOut { topic: Arc<str> },
     #[error("{0}")]
     Replica(ReplicaError),
     #[error("{}", chain(.0))]
@@ -255,12 +251,12 @@ async fn read_topic_configs(
     let response = describe_some_configs(connection, from_ref(topic), &KEYS, timeout).await;
     let mut results = response.map_err(CleanerError::Request)?;
 
-    let topic = Arc::clone(topic);
-    match results.pop() {
-        Some((_, Ok(configs))) => Ok(configs),
-        Some((_, Err(refusal))) => Err(CleanerError::ConfigsRefused { topic, refusal }),
-        None => Err(CleanerError::ConfigsLeftOut { topic }),
-    }
+    let subject = format!("topic {topic}");
+    Err(CleanerError::Admin(match results.pop() {
+        Some((_, Ok(configs))) => return Ok(configs),
+        Some((_, Err(refusal))) => refused("DescribeConfigs", &subject, refusal),
+        None => left_out("DescribeConfigs", &subject),
+    }))
 }
 
 /// Reads `range` of the replica at `broker` up to its first filler.

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use truemirror_config::Location;
-use truemirror_domain::error_chain::chain;
 use zeroize::Zeroizing;
 
 use crate::network::errors::TokenError;
@@ -56,14 +55,6 @@ impl HttpResponse {
             return Ok(self);
         }
         Err(self.refusal(String::new()))
-    }
-}
-
-/// The error for an endpoint that gave no response.
-pub(super) fn failed(endpoint: &str, error: &(dyn std::error::Error + 'static)) -> TokenError {
-    TokenError::Http {
-        endpoint: endpoint.to_owned(),
-        words: chain(error).to_string(),
     }
 }
 

@@ -17,12 +17,12 @@ use truemirror_security::{Secret, read_secret};
 use zeroize::Zeroizing;
 
 use super::cloud::Cloud;
-use super::http::{FORM, HttpClient, encoded, failed, form, parse_url, token_client};
+use super::http::{FORM, HttpClient, encoded, form, parse_url, token_client};
 use super::refusals::PAUSES;
 use super::token_command;
 use super::token_response::read_token;
 use crate::network::errors::TokenError;
-use crate::network::http::host_of;
+use crate::network::http::{failed, host_of};
 
 /// The pause after an endpoint did not respond, or was temporarily unable to issue a token.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
@@ -72,6 +72,14 @@ enum Kept {
 }
 
 impl TokenSource {
+    fn new(origin: TokenSupplier, timeout: Duration) -> Self {
+        Self {
+            origin,
+            timeout,
+            kept: tokio::sync::Mutex::default(),
+        }
+    }
+
     /// Gets tokens from an endpoint. `timeout` is the time limit for one token.
     pub(super) fn endpoint(client: &OauthClient, whose: &str, timeout: Duration) -> Self {
         let endpoint = Endpoint {
@@ -79,29 +87,18 @@ impl TokenSource {
             sends_raw: matches!(client.client_secret, SecretSource::Property(_)).into(),
             http: token_client(client.ca_file.clone(), whose, timeout),
         };
-        Self {
-            origin: TokenSupplier::Endpoint(Box::new(endpoint)),
-            timeout,
-            kept: tokio::sync::Mutex::default(),
-        }
+        Self::new(TokenSupplier::Endpoint(Box::new(endpoint)), timeout)
     }
 
     /// Gets tokens from a command. `timeout` is the time limit for one token.
     pub(super) fn command(command: &[String], timeout: Duration) -> Self {
-        Self {
-            origin: TokenSupplier::Command(command.to_vec()),
-            timeout,
-            kept: tokio::sync::Mutex::default(),
-        }
+        Self::new(TokenSupplier::Command(command.to_vec()), timeout)
     }
 
     /// Makes tokens with the credentials of a cloud. `timeout` is the time limit for one token.
     pub(super) fn cloud(provider: &CloudProvider, whose: &str, timeout: Duration) -> Self {
-        Self {
-            origin: TokenSupplier::Cloud(Box::new(Cloud::new(provider, whose, timeout))),
-            timeout,
-            kept: tokio::sync::Mutex::default(),
-        }
+        let cloud = Cloud::new(provider, whose, timeout);
+        Self::new(TokenSupplier::Cloud(Box::new(cloud)), timeout)
     }
 
     /// Returns a token that is still valid for a while. Concurrent callers share one request and
