@@ -133,33 +133,26 @@ impl Registration<'_> {
     ) -> Result<Broker, TakeoverError> {
         let incarnation_id = self.incarnation();
         let directory = incarnation_id;
-        let ClusterInfo {
-            cluster_id,
-            listener,
-            rack,
-            features,
-            cordons,
-            ..
-        } = self.cluster_info;
+        let info = self.cluster_info;
 
-        let features = features.iter().map(|feature| {
+        let features = info.features.iter().map(|feature| {
             Feature::default()
                 .with_name(text(&feature.name))
                 .with_min_supported_version(feature.min_version)
                 .with_max_supported_version(feature.max_version)
         });
         let listener = Listener::default()
-            .with_name(text(&listener.name))
+            .with_name(text(&info.listener.name))
             .with_host(text(&self.address.host))
             .with_port(self.address.port)
-            .with_security_protocol(listener.protocol);
+            .with_security_protocol(info.listener.protocol);
         let request = BrokerRegistrationRequest::default()
             .with_broker_id(self.id.0.into())
-            .with_cluster_id(text(cluster_id))
+            .with_cluster_id(text(&info.cluster_id))
             .with_incarnation_id(incarnation_id)
             .with_listeners(vec![listener])
             .with_features(features.collect())
-            .with_rack(rack.as_deref().map(text))
+            .with_rack(info.rack.as_deref().map(text))
             .with_log_dirs(vec![directory]);
 
         let response = controllers
@@ -182,7 +175,7 @@ impl Registration<'_> {
             controllers,
             id: self.id,
             epoch: response.broker_epoch,
-            directory: cordons.then_some(directory),
+            directory: info.cordons.then_some(directory),
             requested_state: changes,
             statuses,
         };
@@ -192,7 +185,7 @@ impl Registration<'_> {
         let broker = Broker {
             id: self.id,
             epoch: response.broker_epoch,
-            cordons: *cordons,
+            cordons: info.cordons,
             requested_state,
             heartbeats,
             _heartbeat: task,

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicId};
+use truemirror_domain::types::{BrokerId, LeaderEpoch};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::records::log::Log;
 use truemirror_wire::api::fetch::{
@@ -13,6 +13,7 @@ use truemirror_wire::api::fetch::{
 use truemirror_wire::error_code::ErrorCode;
 
 use super::error::TakeoverError;
+use super::logs::LogKey;
 
 /// Bytes to request: enough to notice that somebody writes.
 const FETCH_BYTES: i32 = 1024;
@@ -20,8 +21,7 @@ const FETCH_BYTES: i32 = 1024;
 /// A log that we follow at its end.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Followed {
-    pub(super) topic_id: TopicId,
-    pub(super) partition: i32,
+    pub(super) key: LogKey,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) end: i64,
 }
@@ -51,9 +51,9 @@ pub(super) async fn follow(
     let connection = connection.map_err(|error| TakeoverError::retriable(&context, &error))?;
 
     let topics = logs.iter().map(|log| FetchTopic {
-        topic_id: log.topic_id,
+        topic_id: log.key.topic_id,
         partitions: vec![FetchPartition {
-            partition: log.partition,
+            partition: log.key.partition,
             current_leader_epoch: log.leader_epoch,
             fetch_offset: log.end,
             log_start_offset: 0,
@@ -80,9 +80,9 @@ fn outcome_of(log: &Followed, response: &FetchResponse) -> FollowOutcome {
     let topics = response
         .responses
         .iter()
-        .filter(|topic| topic.topic_id == log.topic_id);
+        .filter(|topic| topic.topic_id == log.key.topic_id);
     let mut partitions = topics.flat_map(|topic| &topic.partitions);
-    let Some(data) = partitions.find(|data| data.partition_index == log.partition) else {
+    let Some(data) = partitions.find(|data| data.partition_index == log.key.partition) else {
         return FollowOutcome::Refused(response.error_code);
     };
 

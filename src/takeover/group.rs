@@ -3,7 +3,7 @@
 //! back. The loop reads the metadata, takes the next steps that `domain::takeover` chooses, and
 //! repeats.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 use truemirror_domain::takeover::{AbortReason, TakeoverStep, Tiering};
 use truemirror_domain::types::{BrokerId, TopicPartition};
-use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
+use truemirror_kafka::cluster::{Metadata, Topics};
 use truemirror_wire::api::fetch::ReplicaState;
 use truemirror_wire::error_code::ErrorCode;
 
@@ -20,7 +20,7 @@ use super::broker::{Broker, BrokerState};
 use super::error::TakeoverError;
 use super::following::{FollowOutcome, Followed, follow};
 use super::logs::{LogKey, Logs};
-use super::replicas::{Election, Replicas};
+use super::replicas::{Election, Replicas, topics_of};
 use super::taken_partition::{TakenPartition, Task};
 use super::uploads::check_replica;
 
@@ -67,9 +67,7 @@ struct DueRequests {
 /// Partitions that go through a takeover together.
 pub(super) struct Cohort<'a> {
     pub(super) us: BrokerId,
-    pub(super) cluster: &'a Cluster,
     pub(super) replicas: Replicas<'a>,
-    pub(super) timeout: Duration,
     /// `None` if the partitions only have to be given back.
     pub(super) lead: Option<Leadership<'a>>,
     pub(super) partitions: Vec<TakenPartition>,
@@ -189,13 +187,8 @@ impl Cohort<'_> {
             return Ok(Arc::clone(all_topics.get_or_init(|| metadata)));
         }
 
-        let names: BTreeSet<Arc<str>> = self
-            .partitions
-            .iter()
-            .map(|taken| Arc::clone(&taken.partition.topic))
-            .collect();
-        let topics = Topics::Named(names.into_iter().collect());
-        self.replicas.metadata(topics).await
+        let topics = topics_of(self.partitions.iter().map(|taken| &taken.partition));
+        self.replicas.metadata(Topics::Named(topics)).await
     }
 
     /// Takes the next steps. Returns true if the real brokers have all partitions.
@@ -313,12 +306,12 @@ impl Cohort<'_> {
 
             for broker in listed.replicas.iter().filter(|id| **id != self.us) {
                 let check = check_replica(
-                    self.cluster,
+                    self.replicas.cluster,
                     *broker,
                     listed.leader_epoch,
                     &planned.cut,
                     planned.unchecked_tiering,
-                    self.timeout,
+                    self.replicas.timeout,
                 );
                 match check.await {
                     Ok(()) => {}
@@ -374,15 +367,10 @@ impl Cohort<'_> {
             && !steps
                 .iter()
                 .any(|step| matches!(step, TakeoverStep::Assign(_)));
-        let DueRequests {
-            assigned,
-            preferred,
-            unclean,
-            follows,
-        } = self.due_requests(steps, metadata);
+        let due = self.due_requests(steps, metadata);
 
-        if !assigned.is_empty() {
-            self.assign(assigned).await?;
+        if !due.assigned.is_empty() {
+            self.assign(due.assigned).await?;
         }
         if let Some(Leadership { broker, .. }) = self.lead
             && (must_fence || must_unfence)
@@ -395,18 +383,18 @@ impl Cohort<'_> {
             return broker.change(state).await;
         }
 
-        if let Some(first) = unclean.first() {
+        if let Some(first) = due.unclean.first() {
             warn!(
                 topic = %first.topic,
                 partition = first.partition,
-                partitions = unclean.len(),
+                partitions = due.unclean.len(),
                 "only truemirror was in sync, so it requests an unclean election; every replica \
                  has all acknowledged records"
             );
-            self.replicas.elect(Election::Unclean, &unclean).await?;
+            self.replicas.elect(Election::Unclean, &due.unclean).await?;
         }
-        self.follow(follows).await?;
-        self.elect(preferred).await
+        self.follow(due.follows).await?;
+        self.elect(due.preferred).await
     }
 
     /// Groups the steps by the kind of request that they need, and records them as taken.
@@ -523,11 +511,11 @@ impl Cohort<'_> {
         let mut fetches = Vec::new();
         for (leader, logs) in &follows {
             fetches.push(follow(
-                self.cluster,
+                self.replicas.cluster,
                 *leader,
                 us.clone(),
                 logs,
-                self.timeout,
+                self.replicas.timeout,
             ));
         }
 
@@ -538,7 +526,7 @@ impl Cohort<'_> {
                     FollowOutcome::AtEnd => {}
                     FollowOutcome::Refused(code) => {
                         debug!(
-                            partition = log.partition,
+                            partition = log.key.partition,
                             %code,
                             "the leader does not recognise truemirror as a follower yet"
                         );
@@ -546,13 +534,9 @@ impl Cohort<'_> {
                     FollowOutcome::Moved => {
                         let error = TakeoverError::Retriable(format!(
                             "a producer is writing to partition {} after offset {}: stop it",
-                            log.partition, log.end
+                            log.key.partition, log.end
                         ));
-                        let key = LogKey {
-                            topic_id: log.topic_id,
-                            partition: log.partition,
-                        };
-                        self.fail(key, error)?;
+                        self.fail(log.key, error)?;
                     }
                 }
             }

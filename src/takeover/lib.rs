@@ -56,6 +56,7 @@ use self::followers::Port;
 use self::group::{Cohort, Leadership, Outcomes};
 pub use self::load::{Chunk, Content, Load, TAKEOVER_PARTITIONS};
 use self::logs::Logs;
+use self::replicas::topics_of;
 pub use self::replicas::{Election, Replicas};
 use self::strays::{Leftovers, Strays};
 use self::taken_partition::TakenPartition;
@@ -270,14 +271,9 @@ impl Takeover {
             .metadata(Topics::Named(topics.to_vec()))
             .await?;
 
-        let us = self.broker_id();
-        let abandoned = metadata.topics.iter().flat_map(|(name, topic)| {
-            let partitions = topic.partitions.iter();
-            let abandoned = partitions.filter(|(_, partition)| partition.replicas.contains(&us));
-            abandoned.map(|(index, _)| TakenPartition::abandoned(name, *index, topic.topic_id))
-        });
-        let taken: Vec<TakenPartition> = abandoned.collect();
-        self.give_back(taken).await
+        let on_us = strays::partitions_on(self.broker_id(), &metadata).into_iter();
+        let taken = on_us.map(|(partition, _)| TakenPartition::abandoned(&partition, &metadata));
+        self.give_back(taken.collect()).await
     }
 
     async fn give_back(&self, taken: Vec<TakenPartition>) -> Result<(), TakeoverError> {
@@ -303,9 +299,7 @@ impl Takeover {
     ) -> Cohort<'a> {
         Cohort {
             us: self.broker_id(),
-            cluster: &self.cluster,
             replicas: self.replicas(),
-            timeout: self.timeout,
             lead,
             partitions: taken,
         }
@@ -318,12 +312,7 @@ impl Takeover {
         &self,
         cuts: &[Truncation],
     ) -> Result<BTreeMap<Arc<str>, Tiering>, TakeoverError> {
-        let mut names: Vec<Arc<str>> = cuts
-            .iter()
-            .map(|cut| Arc::clone(&cut.partition.topic))
-            .collect();
-        names.sort();
-        names.dedup();
+        let names = topics_of(cuts.iter().map(|cut| &cut.partition));
         let tierings = uploads::tierings(&self.cluster, &names, self.timeout).await?;
 
         let mut topics = BTreeMap::new();

@@ -303,11 +303,7 @@ impl Logs {
             }
             Log::Loaded(_) | Log::Cut(_) => None,
         });
-        if is_alive(&self.heartbeats) {
-            start
-        } else {
-            None
-        }
+        start.filter(|_| is_alive(&self.heartbeats))
     }
 
     /// The responses for all partitions of a Fetch request, in request order. Waits until there is
@@ -391,12 +387,7 @@ impl Logs {
         let mut logs = self.logs();
         let mut must_respond_now = false;
         for asked in partitions {
-            let log = if is_alive {
-                logs.get_mut(&asked.key)
-            } else {
-                None
-            };
-            match log {
+            match logs.get_mut(&asked.key).filter(|_| is_alive) {
                 Some(Log::Cut(log)) => must_respond_now |= asked.respond_truncated(follower, log),
                 Some(Log::Loaded(loaded)) => {
                     must_respond_now |=

@@ -2,6 +2,7 @@
 //! unregister brokers. They are used for takeovers and for raising leader epochs. The caller
 //! chooses the replicas.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use kafka_protocol::protocol::StrBytes;
 use truemirror_domain::address::Address;
 use truemirror_domain::takeover::{RealBroker, TakeoverStep, without_isr};
 use truemirror_domain::types::{BrokerId, TopicPartition, by_topic};
-use truemirror_kafka::admin::Refusal;
+use truemirror_kafka::admin::{Refusal, outcome};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata, Topics};
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::api::admin::text;
@@ -55,11 +56,12 @@ fn is_at(broker: &DescribeClusterBroker, address: &Address) -> bool {
     broker.host.as_str() == &*address.host && broker.port == i32::from(address.port)
 }
 
-fn refusal(code: i16, message: Option<StrBytes>) -> Refusal {
-    Refusal {
-        code: ErrorCode(code),
-        message: message.as_deref().map(Arc::from),
-    }
+/// The topics of `partitions`, sorted and each once.
+pub(super) fn topics_of<'p>(
+    partitions: impl IntoIterator<Item = &'p TopicPartition>,
+) -> Vec<Arc<str>> {
+    let topics: BTreeSet<_> = partitions.into_iter().map(|name| &name.topic).collect();
+    topics.into_iter().cloned().collect()
 }
 
 /// The administrative calls of one cluster.
@@ -79,10 +81,11 @@ impl Replicas<'_> {
         code: i16,
         message: Option<StrBytes>,
     ) -> Result<(), TakeoverError> {
-        let refusal = refusal(code, message);
+        let Err(refusal) = outcome(code, message.as_ref()) else {
+            return Ok(());
+        };
         let message = format!("the destination rejected {}: {refusal}", R::NAME);
         match refusal.code {
-            ErrorCode::NONE => Ok(()),
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
                 let tools = self.cluster.tools();
                 let remedy = tools.remedy(&["Alter", "Describe"], &["--cluster"]);
@@ -149,8 +152,8 @@ impl Replicas<'_> {
         let mut refusals = Vec::new();
         for topic in response.responses {
             for partition in topic.partitions {
-                let refusal = refusal(partition.error_code, partition.error_message);
-                if !refusal.code.is_none() {
+                let message = partition.error_message.as_ref();
+                if let Err(refusal) = outcome(partition.error_code, message) {
                     let name = TopicPartition::new(&topic.name, partition.partition_index);
                     refusals.push((name, refusal));
                 }

@@ -2,8 +2,7 @@
 //! checks that each partition is ready for its load, and serves those that are. It also cleans up
 //! after a takeover whose process was killed. The caller chooses the partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use truemirror_domain::takeover::{
     AbortReason, Aim, ShownReplicas, TakeoverStep, Tiering, Unserved, next,
@@ -16,6 +15,7 @@ use truemirror_kafka::offsets::log_ends::LogEnds;
 use super::error::TakeoverError;
 use super::group::Outcomes;
 use super::load::{Load, TAKEOVER_PARTITIONS};
+use super::replicas::topics_of;
 use super::{CheckedLoad, RegistrationWork, Takeover, uploads};
 
 /// The outcomes that are known so far.
@@ -103,11 +103,7 @@ impl Takeover {
     ) -> Result<BTreeMap<BrokerId, Vec<CheckedLoad>>, TakeoverError> {
         let partitions: Vec<TopicPartition> =
             loads.iter().map(|load| load.partition.clone()).collect();
-        let topics: BTreeSet<Arc<str>> = partitions
-            .iter()
-            .map(|partition| Arc::clone(&partition.topic))
-            .collect();
-        let topics: Vec<Arc<str>> = topics.into_iter().collect();
+        let topics = topics_of(&partitions);
 
         let tierings = uploads::tierings(&self.cluster, &topics, self.timeout).await?;
         let pending = self.replicas().all_pending(&partitions).await?;
@@ -210,6 +206,7 @@ fn check_replicas(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use truemirror_domain::types::{LeaderEpoch, TopicId};
     use truemirror_kafka::cluster::{PartitionMetadata, TopicMetadata};
     use truemirror_wire::error_code::ErrorCode;

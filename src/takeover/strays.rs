@@ -183,12 +183,8 @@ impl Strays<'_> {
                 }
                 step if step != TakeoverStep::Revive && reassigning.contains(partition) => {}
                 _ => {
-                    let topic = &partition.topic;
-                    leftovers.abandoned.push(TakenPartition::abandoned(
-                        topic,
-                        partition.partition,
-                        metadata.topic_id(topic),
-                    ));
+                    let taken = TakenPartition::abandoned(partition, &metadata);
+                    leftovers.abandoned.push(taken);
                 }
             }
         }
@@ -204,9 +200,7 @@ impl Strays<'_> {
         partition: &TopicPartition,
         metadata: &Metadata,
     ) -> Result<TakeoverStep, TakeoverError> {
-        let topic = metadata.topics.get(&partition.topic);
-        let Some(listed) = topic.and_then(|topic| topic.partitions.get(&partition.partition))
-        else {
+        let Some(listed) = metadata.partition(partition) else {
             return Ok(TakeoverStep::Done);
         };
 

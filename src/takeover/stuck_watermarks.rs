@@ -22,14 +22,14 @@ use tracing::{debug, info, warn};
 use truemirror_domain::topics::desired::MIN_INSYNC_REPLICAS;
 use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_kafka::admin::{describe_some_configs, effective};
-use truemirror_kafka::cluster::{Cluster, Lane, Metadata, PartitionMetadata, Topics};
+use truemirror_kafka::cluster::{Cluster, Lane, PartitionMetadata, Topics};
 use truemirror_kafka::offsets::OffsetKind::{HighWatermark, LogEnd};
 use truemirror_kafka::offsets::PartitionError;
 use truemirror_kafka::offsets::log_ends::{EndsError, LogEnds};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::error::TakeoverError;
-use super::replicas::Replicas;
+use super::replicas::{Replicas, topics_of};
 
 /// The pause that callers make between two calls of [`WatermarkWatch::check`].
 pub const CHECK_PAUSE: Duration = Duration::from_secs(5);
@@ -213,7 +213,7 @@ impl WatermarkWatch {
         let mut originals = ReplicaOrders::new();
         for (partition, standstill) in &mut self.standstills {
             let is_due = due.binary_search(partition).is_ok();
-            let Some(shown) = find(&metadata, partition).filter(|_| is_due) else {
+            let Some(shown) = metadata.partition(partition).filter(|_| is_due) else {
                 continue;
             };
 
@@ -351,7 +351,7 @@ async fn retain_unmoved(
         .await?;
 
     orders.retain(|partition, order| {
-        find(&metadata, partition).is_some_and(|shown| {
+        metadata.partition(partition).is_some_and(|shown| {
             BTreeSet::from_iter(&shown.replicas) == BTreeSet::from_iter(order.iter())
         })
     });
@@ -378,19 +378,4 @@ fn swapped(replicas: &[BrokerId]) -> Vec<BrokerId> {
         std::mem::swap(second_last, last);
     }
     order
-}
-
-fn find<'m>(metadata: &'m Metadata, partition: &TopicPartition) -> Option<&'m PartitionMetadata> {
-    let topic = metadata.topics.get(&partition.topic)?;
-    topic.partitions.get(&partition.partition)
-}
-
-/// The topics of `partitions`, which must be sorted.
-fn topics_of(partitions: &[TopicPartition]) -> Vec<Arc<str>> {
-    let mut topics: Vec<_> = partitions
-        .iter()
-        .map(|partition| Arc::clone(&partition.topic))
-        .collect();
-    topics.dedup();
-    topics
 }

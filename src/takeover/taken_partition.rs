@@ -2,7 +2,6 @@
 //! to its real brokers. This file keeps the task's timeouts, last step and outcome. `group` sends
 //! the requests.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -116,9 +115,8 @@ impl TakenPartition {
     }
 
     /// A partition that only has to be given back.
-    pub(super) fn abandoned(topic: &Arc<str>, partition: i32, topic_id: TopicId) -> Self {
-        let partition = TopicPartition::of(topic, partition);
-        Self::new(&partition, topic_id, Task::Return)
+    pub(super) fn abandoned(partition: &TopicPartition, metadata: &Metadata) -> Self {
+        Self::new(partition, metadata.topic_id(&partition.topic), Task::Return)
     }
 
     pub(super) const fn key(&self) -> LogKey {
@@ -147,8 +145,7 @@ impl TakenPartition {
             Task::Return => return None,
         };
         Some(Followed {
-            topic_id: self.topic_id,
-            partition: self.partition.partition,
+            key: self.key(),
             leader_epoch,
             end,
         })
