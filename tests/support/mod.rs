@@ -31,6 +31,7 @@ pub mod pairs;
 pub mod policy;
 pub mod process;
 pub mod producer;
+pub mod producer_ids;
 pub mod prometheus;
 pub mod proxy;
 pub mod raw;

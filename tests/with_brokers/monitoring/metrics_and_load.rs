@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use tokio::time::Instant;
+use truemirror_domain::failover::producer_ids::IdLevels;
 
 use crate::eventually;
 use crate::support::daemon::{Daemon, config, series};
@@ -16,6 +17,7 @@ use crate::support::pairs::{proxied_pair, three_destinations};
 use crate::support::poll_until;
 use crate::support::process::{cpu_time, open_files, resident_bytes};
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
+use crate::support::producer_ids::next_producer_id;
 use crate::support::settings::Settings;
 use crate::support::status::{
     Progress, count, is_in, partition, partitions, scaled, wait_mirrored,
@@ -177,6 +179,10 @@ async fn an_idle_mirror_sends_few_requests_and_uses_little_cpu() {
     );
     // The default would be 30 s; the deletion is to be found sooner.
     let text = text.set("mirror.metadata_refresh_interval", "10s");
+    let levels = IdLevels {
+        active: next_producer_id(source).await,
+        standby: next_producer_id(destination).await,
+    };
     let mut daemon = Daemon::start(&text);
     for index in 0..2 {
         wait_mirrored(&mut daemon, &idle, index).await;
@@ -188,15 +194,10 @@ async fn an_idle_mirror_sends_few_requests_and_uses_little_cpu() {
         [status = operate(&mut daemon, &["status"]).await],
         String::from_utf8_lossy(&status.stdout).contains("No action needed")
     );
-    poll_until("the standby has its reserve of IDs", async || {
-        destination.proxy().reset_counts();
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        let requests: u64 = destination.proxy().all_requests().values().sum();
-        (requests < 100)
-            .then_some(())
-            .ok_or_else(|| requests.to_string())
-    })
-    .await;
+    if levels.goal().is_some() {
+        let has_reserve = "the producer IDs of the standby are above";
+        daemon.wait_logged(&[has_reserve]).await;
+    }
     assert_quiet(&daemon, source, destination, "idle").await;
     source.delete_topic(&deleted).await;
     eventually!(

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::{
-    CreateAclsRequest, DescribeAclsRequest, DescribeConfigsResponse, InitProducerIdRequest,
-    MetadataResponse, ResponseHeader,
+    CreateAclsRequest, DescribeAclsRequest, DescribeConfigsResponse, MetadataResponse,
+    ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use kafka_protocol::records::{
@@ -39,6 +39,7 @@ use crate::support::pairs::proxied_pair;
 use crate::support::poll_until;
 use crate::support::process::signal;
 use crate::support::producer::{Load, Producer, ProducerOptions, TestRecord, records};
+use crate::support::producer_ids::next_producer_id;
 use crate::support::proxy::{Action, Mode, Replace, Rule};
 use crate::support::raw::{FETCH, on_records_with, position, produce_raw};
 use crate::support::segments::batches;
@@ -890,22 +891,6 @@ fn batch_of(producer_id: i64, values: &[&str]) -> Vec<u8> {
     };
     RecordBatchEncoder::encode(&mut bytes, &records, &options).unwrap();
     bytes.to_vec()
-}
-
-/// The producer id that a cluster hands out next.
-async fn next_producer_id(cluster: &KafkaCluster) -> i64 {
-    let request = InitProducerIdRequest::default()
-        .with_transactional_id(None)
-        .with_transaction_timeout_ms(60_000);
-    // A broker that has just started has to fetch a block of ids first.
-    poll_until("a producer id", async || {
-        let answer = cluster.admin(4, &request).await;
-        match answer.error_code {
-            0 => Ok(answer.producer_id.0),
-            code => Err(format!("error {code}")),
-        }
-    })
-    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
