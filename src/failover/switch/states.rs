@@ -52,7 +52,10 @@ pub(super) fn check_partition(
         ));
     }
 
-    if value.fill_stage != FillStage::None {
+    if value.fill_stage == FillStage::Gap {
+        return Err(Event::Waiting(format!("{partition} is filling a gap")));
+    }
+    if value.fill_stage.needs_cleaner() {
         return Err(Event::Blocker(
             format!(
                 "{partition} still has fillers that consumers would see; switch when truemirror \
@@ -127,6 +130,8 @@ mod tests {
             (Mirroring, FillStage::None, None, "waits"),
             (LogTruncation, FillStage::None, Some(&record), "waits"),
             (Paused, FillStage::None, Some(&record), "waits"),
+            (Mirroring, FillStage::Gap, Some(&record), "waits"),
+            (Unknown, FillStage::Gap, None, "waits"),
             (Failed, FillStage::None, Some(&record), "gives up"),
             (Mirroring, FillStage::Filling, Some(&record), "gives up"),
             (Mirroring, FillStage::Cleaning, Some(&record), "gives up"),
