@@ -1,4 +1,4 @@
-//! What DescribeLogDirs shows: the size of each partition on its leader's disk, and cordoned brokers.
+//! Uses DescribeLogDirs to find cordoned brokers, and the size of each partition on its leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
