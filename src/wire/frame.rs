@@ -170,7 +170,9 @@ impl RequestHeader {
             r.at("RequestHeader (tagged fields)");
             r.skip_tagged()?;
         }
-        R::decode_body(self.version, r)
+        let request = R::decode_body(self.version, r)?;
+        r.finish()?;
+        Ok(request)
     }
 }
 
@@ -204,7 +206,8 @@ pub fn response_correlation_id(r: &mut Reader) -> Result<i32, DecodeError> {
     r.i32()
 }
 
-/// Reads the response to a request `R` of `version`, starting after the correlation ID.
+/// Reads the response to a request `R` of `version`, starting after the correlation ID. Like
+/// Kafka's clients, it ignores bytes after the body: the frame's length has marked their end.
 pub fn decode_response<R: Request>(
     version: i16,
     r: &mut Reader,
@@ -267,6 +270,24 @@ mod tests {
         let header = RequestHeader::decode(&mut r).unwrap();
         let body: ListOffsetsRequest = header.decode_body(&mut r).unwrap();
         assert_eq!(body, ListOffsetsRequest::default());
+    }
+
+    #[test]
+    fn a_byte_after_the_body_is_ignored_in_a_response_but_not_in_a_request() {
+        let extended = |frame| Reader::new([&flat(frame)[LENGTH_BYTES..], &[0]].concat().into());
+
+        let response = theirs::MetadataResponse::default().with_throttle_time_ms(7);
+        let frame = encode_response::<theirs::MetadataRequest>(&response, 12, 1);
+        let mut r = extended(frame.unwrap());
+        assert_eq!(response_correlation_id(&mut r), Ok(1));
+        let decoded = decode_response::<theirs::MetadataRequest>(12, &mut r);
+        assert_eq!(decoded, Ok(response));
+
+        let frame = RequestFrame::encode(&ListOffsetsRequest::default(), 6, "me").unwrap();
+        let mut r = extended(frame.number(1).unwrap());
+        let header = RequestHeader::decode(&mut r).unwrap();
+        let error = header.decode_body::<ListOffsetsRequest>(&mut r);
+        assert!(matches!(error, Err(DecodeError::Trailing { left: 1, .. })));
     }
 
     #[test]

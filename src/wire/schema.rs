@@ -60,7 +60,7 @@ pub trait Message: Field + Send + Sync + 'static {
         self.encode(Self::layout(version), w);
     }
 
-    /// Reads a body of `version`, which must take all the bytes that are left.
+    /// Reads a body of `version`. Bytes after it stay in `r`.
     fn decode_body(version: i16, r: &mut Reader) -> Result<Self, DecodeError> {
         if !Self::VERSIONS.contains(&version) {
             return Err(DecodeError::Version {
@@ -70,9 +70,7 @@ pub trait Message: Field + Send + Sync + 'static {
             });
         }
 
-        let message = Self::decode(Self::layout(version), r)?;
-        r.finish()?;
-        Ok(message)
+        Self::decode(Self::layout(version), r)
     }
 
     /// How long the broker asks its client to wait before the next request (KIP-219), in

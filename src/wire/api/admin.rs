@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_input_and_trailing_bytes_are_errors() {
+    fn truncated_input_is_an_error_and_trailing_bytes_are_not() {
         let response = DescribeAclsResponse::default().with_error_message(Some("no".into()));
         let mut w = Writer::new();
         response.encode_body(3, &mut w);
@@ -189,7 +189,7 @@ mod tests {
         };
         assert_eq!(read(&bytes), Ok(response));
         assert!((0..bytes.len()).all(|cut| read(&bytes[..cut]).is_err()));
-        assert!(read(&[&bytes, &b"x"[..]].concat()).is_err());
+        assert_eq!(read(&[&bytes, &b"x"[..]].concat()), read(&bytes));
     }
 
     #[test]

@@ -188,7 +188,9 @@ fn bad_bytes_are_errors<O: Message>(name: &str) {
             }
             let mut longer = good.to_vec();
             longer.push(0);
-            assert!(O::decode_body(version, &mut Reader::new(longer.into())).is_err());
+            let mut longer = Reader::new(longer.into());
+            O::decode_body(version, &mut longer).unwrap();
+            assert!(longer.finish().is_err(), "{name} v{version}: read too far");
             let mut mutated = good.to_vec();
             for _ in 0..=seed.next_bits() % 4 {
                 let bits = seed.next_bits().to_le_bytes();
