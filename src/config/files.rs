@@ -9,7 +9,7 @@ use std::path::Path;
 use bytesize::ByteSize;
 use zeroize::Zeroizing;
 
-use super::text::decode;
+use super::text::{decode, require_utf8};
 
 /// Rejects a pipe, which can be read only once and can block forever when it is opened.
 pub fn refuse_pipe(path: &Path) -> io::Result<()> {
@@ -36,9 +36,17 @@ pub fn read_limited(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<V
     Ok(bytes)
 }
 
-/// Like [`read_limited`], for a text in one of the encodings of [`decode`].
+/// Reads any text file, with [`decode`]. The caller requires UTF-8 where its format needs it.
 pub fn read_text(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<String>> {
-    let bytes = read_limited(path, largest_bytes)?;
-    let text = decode(&bytes).map_err(io::Error::other)?;
-    Ok(Zeroizing::new(text.into_owned()))
+    Ok(decode(&read_limited(path, largest_bytes)?))
+}
+
+/// Reads a file that is one value, such as a password, without its trailing line break.
+pub fn read_value(path: &Path, largest_bytes: usize) -> io::Result<Zeroizing<String>> {
+    let mut text = read_text(path, largest_bytes)?;
+    require_utf8(&text, 1).map_err(io::Error::other)?;
+
+    let length = text.trim_end_matches(['\r', '\n']).len();
+    text.truncate(length);
+    Ok(text)
 }

@@ -56,7 +56,7 @@ pub use self::client_properties::properties_file_warning;
 pub use self::client_settings::is_security_key;
 pub use self::cloud::{AwsLogin, CloudProvider};
 pub use self::document::{ConfigError, ConfigErrors, KeyType};
-pub use self::files::{read_limited, read_text, refuse_pipe};
+pub use self::files::{read_limited, read_text, read_value, refuse_pipe};
 pub use self::filter::{NameFilter, NamePatterns, PatternError, TopicFilter};
 pub use self::fingerprint::are_known_to_differ;
 pub use self::kerberos::{KerberosLogin, Keytab};
@@ -73,7 +73,7 @@ pub use self::security::{
 pub use self::servers::{Server, split_servers};
 pub use self::sites::reverse_mirror_name;
 pub use self::takeover::Takeover;
-pub use self::text::decode;
+pub use self::text::{NotUtf8, decode, require_utf8_in_toml, require_utf8_outside_comments};
 pub use self::topics::CONFIG_EXCLUDE;
 pub use self::variables::{resolved, variable_remedy};
 

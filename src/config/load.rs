@@ -10,13 +10,13 @@ use std::path::Path;
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, Deserializer};
+use zeroize::Zeroizing;
 
 use super::document::{Document, Section};
-use super::files::{read_limited, read_text, refuse_pipe};
+use super::files::{read_text, refuse_pipe};
 use super::properties::Properties;
 use super::security_keys::read_security;
 use super::takeover::{Takeover, read_takeover};
-use super::text::decode;
 use super::{Config, ConfigErrors, Security, client_properties, keys, sites};
 use crate::ConfigError;
 
@@ -109,23 +109,19 @@ impl Security {
     /// configuration. In the last case, the command uses `[peers.security]`, with which the
     /// processes of `site` call each other.
     pub fn load(path: &Path, site: Option<&str>) -> Result<Self, ConfigErrors> {
-        let file = path.display().to_string();
-        let bytes =
-            read_limited(path, LARGEST_FILE_BYTES).map_err(|why| unreadable(&file, &why))?;
+        let (file, text) = read_named(path)?;
 
         // Try TOML first, because a line in a long TOML string can look like a Kafka setting.
-        let text = decode(&bytes).map_err(|why| unreadable(&file, &why));
-        let toml_errors = match text.and_then(|text| Self::parse(&file, &text)) {
+        let toml_errors = match Self::parse(&file, &text) {
             Ok(security) => return Ok(security),
             Err(errors) => errors,
         };
 
-        if let Some(config) = Config::salvage_text(&file, &decode(&bytes).unwrap_or_default(), site)
-        {
+        if let Some(config) = Config::salvage_text(&file, &text, site) {
             return Ok(config.peers);
         }
 
-        match Properties::parse(&bytes) {
+        match Properties::parse(&text) {
             Ok(properties) if client_properties::has_kafka_settings(&properties) => {
                 refuse_pipe(path).map_err(|why| unreadable(&file, &why))?;
                 client_properties::read(path, &properties, "", None)
@@ -215,10 +211,10 @@ fn without_errors<T>((value, faults): (T, Vec<ConfigError>)) -> Result<T, Config
 }
 
 /// The name of the file in messages, and its text.
-fn read_named(path: &Path) -> Result<(String, String), ConfigErrors> {
+fn read_named(path: &Path) -> Result<(String, Zeroizing<String>), ConfigErrors> {
     let file = path.display().to_string();
     let text = read_text(path, LARGEST_FILE_BYTES).map_err(|why| unreadable(&file, &why))?;
-    Ok((file, text.to_string()))
+    Ok((file, text))
 }
 
 fn unreadable(file: &str, why: &dyn fmt::Display) -> ConfigErrors {

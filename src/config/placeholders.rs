@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-use super::files::read_text;
+use super::files::read_value;
 use super::properties::Properties;
 
 /// The size limit for a file that `${dir:...}` refers to.
@@ -75,9 +75,9 @@ fn append(inner: &str, properties: &Properties, resolved: &mut Resolved) -> Resu
         (Some("DirectoryConfigProvider"), _) | (None, "dir" | "directory") => {
             let (directory, name) = split_argument("DIRECTORY:FILE")?;
             let path = Path::new(directory).join(name);
-            let text = read_text(&path, LARGEST_BYTES)
+            let text = read_value(&path, LARGEST_BYTES)
                 .map_err(|cause| format!("{} cannot be read: {cause}", path.display()))?;
-            resolved.text.push_str(text.trim_end_matches(['\r', '\n']));
+            resolved.text.push_str(&text);
             resolved.files.push(path);
         }
         (Some(_), _) => {
@@ -103,7 +103,7 @@ mod tests {
         std::fs::write(dir.path().join("password"), "hunter2\n").unwrap();
         let declared = "config.providers.secrets.class=org.apache.kafka.common.config.provider.\
                         FileConfigProvider\nconfig.providers.vault.class=com.example.VaultProvider";
-        let properties = Properties::parse(declared.as_bytes()).unwrap();
+        let properties = Properties::parse(declared).unwrap();
         let path = std::env::var("PATH").unwrap();
         for (value, wanted) in [
             ("${env:PATH}", Ok(path.as_str())),

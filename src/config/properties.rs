@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use indexmap::IndexMap;
 use zeroize::Zeroizing;
 
-use super::files::{read_limited, refuse_pipe};
-use super::text::decode;
+use super::files::{read_text, refuse_pipe};
+use super::text::{BYTE_ORDER_MARK, NotUtf8, look_alike, require_utf8};
 
 /// The size limit for a file. A mistaken path such as /dev/zero is endless.
 const LARGEST_BYTES: usize = 1 << 20;
@@ -43,11 +43,17 @@ pub struct PropertiesError {
     cause: String,
 }
 
-/// Why bytes are not properties.
+/// Why a text is not properties.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PropertiesSyntaxError {
-    #[error("{0}")]
-    Encoding(&'static str),
+    #[error(transparent)]
+    Encoding(#[from] NotUtf8),
+    #[error("line {line} has {character} in its key, so retype it")]
+    LookAlike { line: usize, character: String },
+    #[error(
+        "line {line} has a byte-order mark where two files were joined; add a line break there"
+    )]
+    Joined { line: usize },
     #[error("line {line} has an invalid \\u escape; write a backslash as \\\\")]
     Escape { line: usize },
 }
@@ -60,14 +66,12 @@ impl Properties {
             cause: cause.to_string(),
         };
 
-        refuse_pipe(path).map_err(|error| unreadable(&error))?;
-        let bytes = read_limited(path, LARGEST_BYTES).map_err(|error| unreadable(&error))?;
-        Self::parse(&bytes).map_err(|error| unreadable(&error))
+        let text = refuse_pipe(path).and_then(|()| read_text(path, LARGEST_BYTES));
+        let text = text.map_err(|error| unreadable(&error))?;
+        Self::parse(&text).map_err(|error| unreadable(&error))
     }
 
-    /// Reads UTF-8, UTF-16 with a byte-order mark, or else ISO 8859-1.
-    pub fn parse(bytes: &[u8]) -> Result<Self, PropertiesSyntaxError> {
-        let text = decode_or_latin_1(bytes)?;
+    pub fn parse(text: &str) -> Result<Self, PropertiesSyntaxError> {
         let lines = text.split('\n');
         let lines = lines.flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'));
         // Java does not continue a line if a space follows the backslash. That space is invisible,
@@ -78,6 +82,10 @@ impl Properties {
         let mut lines_by_key = IndexMap::new();
         let mut replaced = Vec::new();
         while let Some((mut part, number)) = lines.next() {
+            // Even a comment is rejected, because it would swallow the next file's first setting.
+            if part.contains(BYTE_ORDER_MARK) {
+                return Err(PropertiesSyntaxError::Joined { line: number });
+            }
             if part.is_empty() || part.starts_with(['#', '!']) {
                 continue;
             }
@@ -89,7 +97,13 @@ impl Properties {
             }
             line.push_str(part);
 
+            require_utf8(&line, number)?;
             let (key, value) = split_entry(&line);
+            if let Some(character) = look_alike(key) {
+                let line = number;
+                return Err(PropertiesSyntaxError::LookAlike { line, character });
+            }
+
             let (Some(key), Some(value)) = (unescape(key), unescape(value)) else {
                 return Err(PropertiesSyntaxError::Escape { line: number });
             };
@@ -126,19 +140,6 @@ impl Properties {
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let entries = self.entries.iter();
         entries.map(|(key, value)| (key.as_str(), value.trim_ascii()))
-    }
-}
-
-fn decode_or_latin_1(bytes: &[u8]) -> Result<Zeroizing<String>, PropertiesSyntaxError> {
-    match decode(bytes) {
-        Ok(text) => Ok(Zeroizing::new(text.into_owned())),
-        Err(cause) if bytes.contains(&0) => Err(PropertiesSyntaxError::Encoding(cause)),
-        Err(_) => {
-            let unmarked = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-            Ok(Zeroizing::new(
-                unmarked.iter().copied().map(char::from).collect(),
-            ))
-        }
     }
 }
 
@@ -195,9 +196,10 @@ fn unescape(text: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::text::decode;
 
     fn pairs(bytes: &[u8]) -> String {
-        let properties = Properties::parse(bytes).unwrap();
+        let properties = Properties::parse(&decode(bytes)).unwrap();
         let pairs = properties.iter();
         let pairs: Vec<_> = pairs.map(|(key, value)| format!("{key}>{value}")).collect();
         pairs.join("|")
@@ -230,8 +232,8 @@ mod tests {
             text.as_bytes().to_vec(),
             format!("\u{feff}{text}").into_bytes(),
             [0xff, 0xfe].into_iter().chain(utf16).collect(),
-            b"a=gr\xfcn b".to_vec(),
-            b"\xef\xbb\xbfa=gr\xfcn b".to_vec(),
+            [text.as_bytes(), b"# M\xfcnchen"].concat(),
+            format!("\u{feff}# one file\r\n\u{feff}{text}").into_bytes(),
         ] {
             assert_eq!(pairs(&bytes), "a>grün b", "{bytes:?}");
         }
@@ -246,15 +248,22 @@ mod tests {
             ),
             (b"a=hunter2\\ud83d", "line 1 has an invalid \\u"),
             (b"a=hunter2\\u00", "line 1 has an invalid \\u"),
-            (b"a\0=\0", "UTF-16 without a byte-order mark"),
+            (b"a\0=\0", "line 1 is not UTF-8"),
+            (b"a=1\nb=hunter2\xfc", "line 2 is not UTF-8"),
+            (b"a=hunter2\\\n#\xfc", "line 1 is not UTF-8"),
+            (
+                b"a\xc2\xa0= hunter2",
+                "line 1 has a no-break space (U+00A0)",
+            ),
+            (b"# a\xef\xbb\xbfb=hunter2", "line 1 has a byte-order mark"),
         ] {
-            let said = Properties::parse(bytes).unwrap_err().to_string();
+            let said = Properties::parse(&decode(bytes)).unwrap_err().to_string();
             assert!(said.contains(wanted) && !said.contains("hunter2"), "{said}");
         }
         let endless = Properties::read(Path::new("/dev/zero")).unwrap_err();
         let wanted = "/dev/zero cannot be read: it is larger than 1 MiB";
         assert_eq!(endless.to_string(), wanted);
-        let shown = format!("{:?}", Properties::parse(b"hunter2\na=hunter2"));
+        let shown = format!("{:?}", Properties::parse("hunter2\na=hunter2"));
         assert!(!shown.contains("hunter2"), "{shown}");
     }
 }

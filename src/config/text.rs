@@ -1,39 +1,75 @@
-//! Decodes configuration and properties files in the encodings that editors produce: UTF-8 with or
-//! without a byte-order mark, and UTF-16 with a byte-order mark.
+//! Turns the bytes of a file into text, and finds the characters that editors and encodings leave
+//! in it by mistake.
+//!
+//! Decoding never fails, because a comment may have any encoding. The parser of each format then
+//! requires UTF-8 in its keys and values.
 
-use std::borrow::Cow;
+use toml_parser::Source;
+use toml_parser::lexer::TokenKind;
+use zeroize::Zeroizing;
 
-/// Decodes the bytes of a file. The error describes the encoding problem and how to fix it.
-pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, &'static str> {
-    if let Some(rest) = bytes.strip_prefix(b"\xff\xfe") {
-        return decode_utf16(rest, u16::from_le_bytes).map(Cow::Owned);
-    }
-    if let Some(rest) = bytes.strip_prefix(b"\xfe\xff") {
-        return decode_utf16(rest, u16::from_be_bytes).map(Cow::Owned);
-    }
+pub(super) const BYTE_ORDER_MARK: char = '\u{feff}';
 
-    let rest = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    if rest.contains(&0) {
-        return Err("it is binary, or UTF-16 without a byte-order mark; save it as UTF-8");
-    }
-    let text = std::str::from_utf8(rest).map_err(|_| "it is not UTF-8; save it as UTF-8")?;
-    Ok(Cow::Borrowed(text))
+/// A key or a value that was misread. The message does not quote it, because it may be a secret.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line} is not UTF-8 text; save the file as UTF-8")]
+pub struct NotUtf8 {
+    pub line: usize,
 }
 
-fn decode_utf16(bytes: &[u8], unit_of: fn([u8; 2]) -> u16) -> Result<String, &'static str> {
-    const DAMAGED: &str = "it is damaged UTF-16";
+/// Decodes UTF-8, or UTF-16 with a byte-order mark. Each invalid byte becomes U+FFFD.
+pub fn decode(bytes: &[u8]) -> Zeroizing<String> {
+    let text = Zeroizing::new(encoding_rs::UTF_8.decode(bytes).0.into_owned());
 
-    let (pairs, odd_byte) = bytes.as_chunks::<2>();
-    if !odd_byte.is_empty() {
-        return Err(DAMAGED);
-    }
+    // `cat` keeps the byte-order mark of each file that it joins.
+    Zeroizing::new(text.replace(&format!("\n{BYTE_ORDER_MARK}"), "\n"))
+}
 
-    // Full capacity from the start: a growing buffer would leave copies of a secret in memory.
-    let mut text = String::with_capacity(bytes.len().saturating_mul(3).div_ceil(2));
-    for character in char::decode_utf16(pairs.iter().copied().map(unit_of)) {
-        text.push(character.map_err(|_| DAMAGED)?);
+/// Requires UTF-8 in all of `text`, which begins in the line `first_line`. UTF-16 without a
+/// byte-order mark shows as NUL characters.
+pub(super) fn require_utf8(text: &str, first_line: usize) -> Result<(), NotUtf8> {
+    let mut lines = text.split('\n').zip(first_line..);
+    match lines.find(|(line, _)| line.contains([char::REPLACEMENT_CHARACTER, '\0'])) {
+        Some((_, line)) => Err(NotUtf8 { line }),
+        None => Ok(()),
     }
-    Ok(text)
+}
+
+/// For formats such as YAML and INI, whose comments begin with `#` or `;` at the start of a word.
+pub fn require_utf8_outside_comments(text: &str) -> Result<(), NotUtf8> {
+    text.lines().zip(1..).try_for_each(|(line, number)| {
+        let words = line.split_whitespace();
+        let mut words = words.take_while(|word| !word.starts_with(['#', ';']));
+        words.try_for_each(|word| require_utf8(word, number))
+    })
+}
+
+/// For TOML, in which a string can contain `#`.
+pub fn require_utf8_in_toml(text: &str) -> Result<(), NotUtf8> {
+    let mut line = 1_usize;
+    for token in Source::new(text).lex() {
+        let span = token.span();
+        let part = text.get(span.start()..span.end()).unwrap_or_default();
+        if token.kind() != TokenKind::Comment {
+            require_utf8(part, line)?;
+        }
+        line = line.saturating_add(part.matches('\n').count());
+    }
+    Ok(())
+}
+
+/// Names the first character in `text` that looks like an ordinary one, or like nothing.
+pub(super) fn look_alike(text: &str) -> Option<String> {
+    text.chars().find_map(|character| {
+        let name = match character {
+            '\u{a0}' | '\u{202f}' => "a no-break space",
+            '\u{200b}'..='\u{200f}' | '\u{2060}' | BYTE_ORDER_MARK => "an invisible character",
+            '\u{2018}'..='\u{201f}' => "a typographic quote",
+            _ if character.is_whitespace() && !character.is_ascii() => "a special space",
+            _ => return None,
+        };
+        Some(format!("{name} (U+{:04X})", u32::from(character)))
+    })
 }
 
 #[cfg(test)]
@@ -41,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decodes_common_encodings_and_names_the_problem_with_others() {
+    fn decodes_common_encodings_and_names_the_line_with_another() {
         let text = "a = \"ü😀\"\r\n";
         let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
         let little: Vec<u8> = utf16(u16::to_le_bytes);
@@ -52,19 +88,36 @@ mod tests {
             (b"\xef\xbb\xbf", utf8, Ok(text)),
             (b"\xff\xfe", &little, Ok(text)),
             (b"\xfe\xff", &big, Ok(text)),
-            (b"", &little, Err("UTF-16 without")),
-            (b"", &big, Err("UTF-16 without")),
-            (b"\xff\xfe", &little[1..], Err("damaged UTF-16")),
-            (b"\xff\xfe", b"\x00\xd8", Err("damaged UTF-16")),
-            (b"", b"\xfc", Err("not UTF-8")),
+            (b"\xef\xbb\xbf", b"a\n\xef\xbb\xbfb", Ok("a\nb")),
+            (b"", &little, Err(1)),
+            (b"", &big, Err(1)),
+            (b"\xff\xfe", b"a\0\n\0b", Err(2)),
+            (b"\xff\xfe", b"\x00\xd8", Err(1)),
+            (b"", b"a\n\n\xfc", Err(3)),
             (b"", b"", Ok("")),
         ] {
-            let bytes = [mark, content].concat();
-            match (decode(&bytes), wanted) {
-                (Ok(found), Ok(wanted)) => assert_eq!(found, wanted),
-                (Err(found), Err(wanted)) => assert!(found.contains(wanted), "{found}"),
-                (found, wanted) => panic!("{found:?} for {wanted:?}"),
-            }
+            let text = decode(&[mark, content].concat());
+            let found = require_utf8(&text, 1).map(|()| text.as_str());
+            assert_eq!(found.map_err(|error| error.line), wanted, "{content:?}");
+        }
+    }
+
+    #[test]
+    fn another_encoding_is_harmless_only_in_a_comment() {
+        let line = |checked: Result<(), NotUtf8>| checked.err().map(|error| error.line);
+        for (bytes, wanted) in [
+            (&b"# M\xfcnchen\na = 1 # \xfc"[..], None),
+            (b"\na = \"b #\xfc\"", Some(2)),
+            (b"a = '''\n\n# \xfc'''", Some(3)),
+            (b"a = '''\n'''\n\xfc = 1", Some(3)),
+        ] {
+            assert_eq!(line(require_utf8_in_toml(&decode(bytes))), wanted);
+        }
+        for (bytes, wanted) in [
+            (&b" ; \xfc\n#\xfc\na: b # \xfc"[..], None),
+            (b"\na = b#\xfc", Some(2)),
+        ] {
+            assert_eq!(line(require_utf8_outside_comments(&decode(bytes))), wanted);
         }
     }
 }

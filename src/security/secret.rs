@@ -5,7 +5,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use truemirror_config::{SecretSource, read_text};
+use truemirror_config::{SecretSource, read_value};
 use zeroize::Zeroizing;
 
 /// The size limit for a secret. It guards against an endless file, such as /dev/zero, that is
@@ -20,6 +20,18 @@ impl Secret {
     /// The text itself. Callers must not keep a copy.
     pub fn expose(&self) -> &str {
         &self.0
+    }
+
+    /// A clause to append to the error for a rejected password, or an empty text. A space at either
+    /// end is invisible, and `echo` on Windows adds one. It may be intended, so it is not removed.
+    pub fn stray_space(&self) -> &'static str {
+        if self.0.ends_with(char::is_whitespace) {
+            "; the password ends with a space"
+        } else if self.0.starts_with(char::is_whitespace) {
+            "; the password begins with a space"
+        } else {
+            ""
+        }
     }
 }
 
@@ -79,17 +91,15 @@ pub fn read_secret(source: &SecretSource) -> Result<Secret, SecretError> {
 }
 
 fn read_secret_file(path: &Path) -> Result<Secret, SecretError> {
-    let text = read_text(path, LONGEST_BYTES).map_err(|source| SecretError::File {
+    let text = read_value(path, LONGEST_BYTES).map_err(|source| SecretError::File {
         path: path.to_owned(),
         source,
     })?;
 
-    let text = text.strip_suffix('\n').unwrap_or(&text);
-    let text = text.strip_suffix('\r').unwrap_or(text);
     if text.is_empty() {
         return Err(SecretError::Empty(path.to_owned()));
     }
-    Ok(text.to_owned().into())
+    Ok(Secret(text))
 }
 
 #[cfg(test)]
@@ -107,6 +117,7 @@ mod tests {
             ("\u{feff}hunter2\r\n", Some("hunter2")),
             ("", None),
             ("\n", None),
+            ("hunter2\r\n\r\n", Some("hunter2")),
             ("\u{feff}\n", None),
             ("h\0u\0n\0t\0e\0r\0", None),
         ] {

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use truemirror_config::read_text;
+use truemirror_config::{read_text, require_utf8_in_toml};
 use truemirror_wire::sasl::{Iterations, ScramCredential, ScramHash};
 use zeroize::Zeroizing;
 
@@ -181,7 +181,11 @@ impl Users {
     /// See [`UsersError`].
     pub fn load(path: &Path) -> Result<Self, UsersError> {
         let name = path.display().to_string();
-        match read_text(path, LARGEST_BYTES) {
+        let text = read_text(path, LARGEST_BYTES).and_then(|text| {
+            require_utf8_in_toml(&text).map_err(std::io::Error::other)?;
+            Ok(text)
+        });
+        match text {
             Ok(text) => Self::parse(&name, &text),
             Err(source) => Err(UsersError::File { path: name, source }),
         }

@@ -71,7 +71,9 @@ pub fn properties_file_warning(file: &Path) -> Option<String> {
         return None;
     }
 
-    let mut words = properties.iter().flat_map(<[&str; 2]>::from);
+    let others = properties.iter();
+    let others = others.filter(|(key, _)| !key.ends_with("sasl.jaas.config"));
+    let mut words = others.flat_map(<[&str; 2]>::from);
     let file = file.display();
     Some(if words.any(|word| word.contains("LoginModule")) {
         format!(
@@ -260,7 +262,7 @@ mod tests {
             Location::Store { password, .. } => format!("{location}+{}", of_secret(password)),
             Location::File(_) => location.to_string(),
         };
-        let properties = Properties::parse(text.as_bytes()).unwrap();
+        let properties = Properties::parse(text).unwrap();
         let security =
             read(Path::new("f"), &properties, prefix, None).map_err(|e| e.to_string())?;
         assert!(!format!("{security:?}").contains("hunter2"));
@@ -497,7 +499,7 @@ mod tests {
             ),
         ] {
             let text = format!("security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\n{text}");
-            let properties = Properties::parse(text.as_bytes()).unwrap();
+            let properties = Properties::parse(&text).unwrap();
             let found = read(Path::new("f"), &properties, "", None).unwrap().sasl;
             let token = TokenOrigin::Cloud(wanted);
             let extensions = Vec::new();
@@ -536,7 +538,7 @@ mod tests {
     fn lines_that_are_not_settings_are_counted_but_not_logged() {
         let text =
             "acks=all\nclient.id=x\nMIGHAgEAMBMG==\nhunter2\n\"hunter.2\";\n-----END KEY-----";
-        let properties = Properties::parse(text.as_bytes()).unwrap();
+        let properties = Properties::parse(text).unwrap();
         let keys: Vec<_> = properties.iter().map(|(key, _)| key.to_owned()).collect();
         let wanted = "acks, client.id, lines without a setting: 4";
         assert_eq!(listing(&keys, &properties), wanted);
@@ -544,7 +546,7 @@ mod tests {
 
     #[test]
     fn the_oauth_audience_is_part_of_the_token_request() {
-        let properties = Properties::parse(include_bytes!(
+        let properties = Properties::parse(include_str!(
             "../../../tests/data/imports/client-audience.properties"
         ))
         .unwrap();

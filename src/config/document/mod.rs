@@ -17,6 +17,7 @@ use toml::de::{DeTable, DeValue};
 
 pub use self::errors::{ConfigError, ConfigErrors};
 use super::lists::split_list;
+use super::text::{look_alike, require_utf8_in_toml};
 use super::variables::variable_remedy;
 
 /// The type of value that a setting accepts.
@@ -58,6 +59,8 @@ impl<'t> Document<'t> {
         file: &'t str,
         text: &'t str,
     ) -> Result<(Self, Spanned<DeTable<'t>>), ConfigErrors> {
+        require_utf8_in_toml(text)
+            .map_err(|error| ConfigErrors::whole_file(file, error.to_string()))?;
         let document = Self::new(file, text);
 
         match DeTable::parse(text) {
@@ -66,11 +69,10 @@ impl<'t> Document<'t> {
                 let at = error.span().map_or(0, |span| span.start);
                 let mut message = format!("not valid TOML: {}", one_line(error.message()));
                 let (line, _) = document.place(at);
-                message.extend(
-                    text.lines()
-                        .nth(line.saturating_sub(1))
-                        .and_then(look_alike_hint),
-                );
+                let line = text.lines().nth(line.saturating_sub(1));
+                if let Some(character) = line.and_then(look_alike) {
+                    message.push_str(&format!("; the line contains {character}, so retype it"));
+                }
                 document.report(at, String::new(), message);
                 Err(ConfigErrors {
                     faults: document.into_errors(),
@@ -604,24 +606,6 @@ fn nearest<'k>(unknown: &str, known: &[&'k str]) -> Option<&'k str> {
         .filter(|(likeness, _)| *likeness >= ALIKE)
         .max_by(|(left, _), (right, _)| left.total_cmp(right))
         .map(|(_, name)| name)
-}
-
-/// A hint about a look-alike character, as it appears when a line is pasted from a web page or a
-/// document.
-fn look_alike_hint(line: &str) -> Option<String> {
-    line.chars().find_map(|character| {
-        let name = match character {
-            '\u{a0}' | '\u{202f}' => "a no-break space",
-            '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => "an invisible character",
-            '\u{2018}'..='\u{201f}' => "a typographic quote",
-            _ if character.is_whitespace() && !character.is_ascii() => "a special space",
-            _ => return None,
-        };
-        Some(format!(
-            "; the line contains {name} (U+{:04X}), so retype it",
-            u32::from(character)
-        ))
-    })
 }
 
 /// Shortens a message that quotes a huge value. It keeps both ends, which have the cause and the

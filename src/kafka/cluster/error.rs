@@ -166,6 +166,7 @@ fn login_message<'e>(answers: &str, label: &Label, error: &'e LoginError) -> Mes
             mechanism,
             user,
             words,
+            stray_space,
         } => {
             // With SCRAM, the broker sends the same long message for every wrong user or password,
             // so omit it.
@@ -177,7 +178,7 @@ fn login_message<'e>(answers: &str, label: &Label, error: &'e LoginError) -> Mes
             let place = label.secret.as_ref().map(|place| format!(" in {place}"));
             Message::complete(format!(
                 "{answers}, but rejected the {mechanism} credentials of {user:?}{words}: if this \
-                 user exists, correct the {secret}{}",
+                 user exists, correct the {secret}{}{stray_space}",
                 place.unwrap_or_default()
             ))
         }
@@ -233,6 +234,7 @@ mod tests {
             mechanism: Mechanism::ScramSha512,
             user: "mirror".into(),
             words: " (Authentication failed)".into(),
+            stray_space: "",
         };
         let paused = LoginError::Paused {
             pause: Duration::from_secs(1),

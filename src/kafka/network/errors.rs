@@ -380,7 +380,7 @@ pub enum LoginError {
     /// The broker rejected the credentials.
     #[error(
         "{mechanism} authentication as {user:?} was rejected{words}: check the username and the \
-         secret, and that the user has {mechanism} credentials on the cluster"
+         secret, and that the user has {mechanism} credentials on the cluster{stray_space}"
     )]
     Refused {
         /// The mechanism.
@@ -389,6 +389,8 @@ pub enum LoginError {
         user: String,
         /// The broker's message or error code, as ` (message)` or ` with CODE`.
         words: String,
+        /// See `Secret::stray_space`.
+        stray_space: &'static str,
     },
     /// The last attempt was rejected a moment ago. The next one is delayed, so that the broker does
     /// not lock the account.

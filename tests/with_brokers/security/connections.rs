@@ -510,6 +510,15 @@ async fn security_errors_name_the_cluster_the_broker_the_cause_and_the_fix() {
             ],
         },
         Wrong {
+            what: "a password from the echo of Windows",
+            source: sasl.bootstrap(),
+            keys: login("SCRAM-SHA-512", &format!("{PASSWORD} \r")),
+            said: &[
+                "correct the password in /",
+                "the password ends with a space",
+            ],
+        },
+        Wrong {
             what: "a mechanism that is not enabled",
             source: sasl.bootstrap(),
             keys: login("PLAIN", PASSWORD),

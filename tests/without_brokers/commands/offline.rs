@@ -193,12 +193,20 @@ fn a_file_that_the_directory_owner_cannot_read_is_reported() {
 fn a_properties_file_that_would_not_secure_the_connection_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let jaas = include_str!("../../data/imports/jaas-as-properties.conf");
+    let only_a_login = "sasl.mechanism=PLAIN\nsasl.jaas.config=PlainLoginModule required;";
     let quoted = include_str!("../../data/imports/quoted-protocol.properties");
     let tables = format!("{SOURCE}\nproperties_file = 'client'");
 
     for (text, code, part) in [
         (jaas, 0, "client is a JAAS file, not a properties file"),
         ("", 0, "client has no security.protocol"),
+        (only_a_login, 0, "client has no security.protocol"),
+        ("\u{feff}a.b=c\r\n\u{feff}security.protocol=TLS", 78, "TLS"),
+        (
+            "security.protocol\u{a0}=SSL",
+            78,
+            "line 1 has a no-break space",
+        ),
         (quoted, 78, "found \"SSL\" with quotes"),
         ("security.protocol=PLAINTEXT", 0, " 0 WARN"),
     ] {

@@ -30,7 +30,7 @@ fn login(security: &Security) -> String {
 }
 
 #[test]
-fn a_properties_file_is_read_the_same_in_any_encoding_and_line_ending() {
+fn a_properties_file_is_read_the_same_in_any_unicode_encoding_and_line_ending() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("client.conf");
     let utf16 = format!("\u{feff}{CLIENT}");
@@ -40,7 +40,6 @@ fn a_properties_file_is_read_the_same_in_any_encoding_and_line_ending() {
         CLIENT.replace('\n', "\r").into_bytes(),
         CLIENT.replacen('=', " : ", 3).into_bytes(),
         CLIENT.replace('ü', "\\u00fc").into_bytes(),
-        CLIENT.chars().map(|c| u8::try_from(c).unwrap()).collect(),
         utf16.encode_utf16().flat_map(u16::to_le_bytes).collect(),
     ] {
         std::fs::write(&file, &bytes).unwrap();
@@ -49,6 +48,16 @@ fn a_properties_file_is_read_the_same_in_any_encoding_and_line_ending() {
         assert_eq!(login(&security), "mirror grün", "{bytes:?}");
         assert_eq!(table(&file, ""), Ok(security));
     }
+}
+
+#[test]
+fn a_password_in_latin_1_is_rejected_with_its_line() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let bytes = CLIENT.chars().map(|c| u8::try_from(c).unwrap());
+    std::fs::write(file.path(), Vec::from_iter(bytes)).unwrap();
+
+    let said = Security::load(file.path(), None).unwrap_err().to_string();
+    assert!(said.contains("line 4 is not UTF-8 text"), "{said}");
 }
 
 #[test]

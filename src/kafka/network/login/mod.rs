@@ -220,7 +220,10 @@ impl Login {
             }
         }
 
-        let outcome = self.exchange(connection, &secret, timeout).await;
+        let mut outcome = self.exchange(connection, &secret, timeout).await;
+        if let Err(LoginError::Refused { stray_space, .. }) = &mut outcome {
+            *stray_space = secret.stray_space();
+        }
         match &outcome {
             Ok(_) => lock(&self.refusals).note_accepted(broker, &key),
             Err(error) if error.is_refusal() => {
@@ -383,6 +386,7 @@ impl Login {
                 mechanism: login.mechanism,
                 user: login.user.clone(),
                 words: words.to_owned(),
+                stray_space: "",
             },
             Method::Kerberos(kerberos) => kerberos.failed(&format!(
                 "the broker rejected the ticket{words}: check its clock, its keytab and its \

@@ -155,6 +155,7 @@ mod tests {
             mechanism: Mechanism::Plain,
             user: "mirror".to_owned(),
             words: String::new(),
+            stray_space: "",
         }
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::Value;
-use truemirror_config::{Properties, decode, read_limited, refuse_pipe};
+use truemirror_config::{Properties, read_text, refuse_pipe, require_utf8_outside_comments};
 
 use super::converted::Converted;
 use super::documents::Found;
@@ -44,11 +44,11 @@ pub(in crate::init) fn read(args: &InitArgs, notes: &mut Notes) -> Result<Input,
     for path in &args.from {
         let name = path.display();
         let in_file = |reason: String| format!("{name}: {reason}");
-        let bytes = refuse_pipe(path)
-            .and_then(|()| read_limited(path, MAX_FILE_BYTES))
+        let text = refuse_pipe(path)
+            .and_then(|()| read_text(path, MAX_FILE_BYTES))
             .map_err(|error| format!("{name} cannot be read: {error}"))?;
 
-        match parse(path, &bytes, notes).map_err(in_file)? {
+        match parse(path, &text, notes).map_err(in_file)? {
             Content::Documents(documents) => {
                 for document in documents {
                     found.add(document, path, notes).map_err(in_file)?;
@@ -76,7 +76,7 @@ pub(in crate::init) fn read(args: &InitArgs, notes: &mut Notes) -> Result<Input,
 fn join(found: Found, notes: &mut Notes) -> Result<Input, String> {
     let converted = Converted::new(&found.connectors, notes)?;
     let text = converted.properties();
-    let properties = Properties::parse(text.as_bytes()).map_err(|error| error.to_string())?;
+    let properties = Properties::parse(&text).map_err(|error| error.to_string())?;
 
     let mut logins: BTreeMap<String, Login> = BTreeMap::new();
     for login in found.logins {
@@ -99,18 +99,14 @@ fn join(found: Found, notes: &mut Notes) -> Result<Input, String> {
     })
 }
 
-fn parse(path: &Path, bytes: &[u8], notes: &mut Notes) -> Result<Content, String> {
-    let decoded = decode(bytes);
-    let text = decoded
-        .clone()
-        .unwrap_or_else(|_| String::from_utf8_lossy(bytes));
+fn parse(path: &Path, text: &str, notes: &mut Notes) -> Result<Content, String> {
     if text.trim().is_empty() {
         return Err("it is empty".to_owned());
     }
 
     // Almost any text parses as properties, so only the keys distinguish them from malformed JSON
     // or YAML.
-    let properties = Properties::parse(bytes);
+    let properties = Properties::parse(text);
     let has_key = |key: &str| {
         properties
             .as_ref()
@@ -128,10 +124,13 @@ fn parse(path: &Path, bytes: &[u8], notes: &mut Notes) -> Result<Content, String
     let has_json = text.lines().any(opens_json) || text.contains("\"connector.class\"");
     let is_damaged_json = has_json && !is_yaml && !has_key("clusters") && !has_key(CLASS);
 
-    if opens_json(&text) || is_damaged_json {
-        json::parse(&decoded?, notes).map(Content::Documents)
+    let require_utf8 = || require_utf8_outside_comments(text).map_err(|error| error.to_string());
+    if opens_json(text) || is_damaged_json {
+        require_utf8()?;
+        json::parse(text, notes).map(Content::Documents)
     } else if is_yaml {
-        yaml::parse(&decoded?).map(Content::Documents)
+        require_utf8()?;
+        yaml::parse(text).map(Content::Documents)
     } else {
         content_of_properties(path, properties.map_err(|error| error.to_string())?, notes)
     }

@@ -229,7 +229,7 @@ mod tests {
     /// The import, and the text of its notes.
     fn imported(more: &str, target: Option<&str>) -> Result<(Import, String), String> {
         let text = format!("{TWO};{more}").replace(';', "\n");
-        let file = File::new(&Properties::parse(text.as_bytes()).unwrap());
+        let file = File::new(&Properties::parse(&text).unwrap());
         let matches = InitArgs::augment_args(Command::new("init")).get_matches_from(["init"]);
         let mut args = InitArgs::from_arg_matches(&matches).unwrap();
         args.target = target.map(str::to_owned);

@@ -3,10 +3,11 @@
 //! tests cannot use a real cloud's credentials.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use tokio::task::spawn_blocking;
-use truemirror_config::read_text;
+use truemirror_config::{read_text, require_utf8_outside_comments};
 use truemirror_security::Secret;
 
 use crate::network::endpoint_guard::are_real_endpoints_allowed;
@@ -98,14 +99,14 @@ pub(super) async fn existing(path: Option<PathBuf>) -> Option<PathBuf> {
 /// Reads a text file that can hold secrets.
 pub(super) async fn read_file(path: &Path) -> Result<Secret, TokenError> {
     let file = path.to_owned();
-    let reading = spawn_blocking(move || read_text(&file, LARGEST_FILE_BYTES));
-    match reading.await.unwrap_or_else(|error| Err(error.into())) {
-        Ok(text) => Ok(text.to_string().into()),
-        Err(why) => Err(TokenError::Cloud(format!(
-            "{} cannot be read: {why}",
-            path.display()
-        ))),
-    }
+    let reading = spawn_blocking(move || {
+        let text = read_text(&file, LARGEST_FILE_BYTES)?;
+        require_utf8_outside_comments(&text).map_err(io::Error::other)?;
+        io::Result::Ok(Secret::from(text.to_string()))
+    });
+
+    let read = reading.await.unwrap_or_else(|error| Err(error.into()));
+    read.map_err(|why| TokenError::Cloud(format!("{} cannot be read: {why}", path.display())))
 }
 
 #[cfg(test)]

@@ -1,12 +1,11 @@
 //! Parses `krb5.conf` and the files that it includes, accepting the syntax of both MIT Kerberos and
 //! Java. It provides the KDCs, realms and trust paths that authentication needs.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use truemirror_config::{decode, read_limited, refuse_pipe};
+use truemirror_config::{read_text, refuse_pipe, require_utf8_outside_comments};
 
 const LARGEST_BYTES: usize = 1 << 20;
 const MOST_FILES: usize = 200;
@@ -80,9 +79,8 @@ impl Krb5Conf {
         }
 
         refuse_pipe(path)?;
-        let bytes = read_limited(path, LARGEST_BYTES)?;
-        // A comment may have any encoding.
-        let text: Cow<'_, str> = decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
+        let text = read_text(path, LARGEST_BYTES)?;
+        require_utf8_outside_comments(&text).map_err(io::Error::other)?;
 
         let mut place = ParserPosition::default();
         for line in text.lines().map(str::trim) {
