@@ -1,20 +1,16 @@
 //! Reads certificates and private keys from PEM files, JKS or PKCS12 stores and properties files,
-//! and decrypts encrypted keys. It also extracts a certificate's common name and expiry date.
-//! `trusted` decides which server certificates to accept.
+//! and decrypts encrypted keys. `trusted` decides which server certificates to accept.
 
 use std::io;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use pkcs8::EncryptedPrivateKeyInfoOwned;
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use truemirror_config::{Identity, Location, SecretSource, decode, read_limited, refuse_pipe};
 use truemirror_domain::error_chain::chain;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
 use zeroize::Zeroizing;
 
 use super::key_pair::with_public_point;
+use super::pem;
 use super::secret::{Secret, read_secret};
 use super::store::{self, Chain};
 use super::watched::FileError;
@@ -22,30 +18,7 @@ use super::watched::FileError;
 /// The size limit for a certificate file or store. A system's CA bundle takes about 200 KiB.
 const LARGEST_BUNDLE_BYTES: usize = 16 << 20;
 
-/// The name and the expiry date in a certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CertificateFacts {
-    /// The common name of its subject; empty if it has none.
-    pub common_name: String,
-    /// When it expires, in seconds since 1970.
-    pub not_after: i64,
-}
-
-impl CertificateFacts {
-    /// Reads a certificate. `None` if the bytes are not a certificate.
-    pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-        let common_name = parsed
-            .subject()
-            .iter_common_name()
-            .next()
-            .and_then(|name| name.as_str().ok());
-        Some(Self {
-            common_name: common_name.unwrap_or_default().to_owned(),
-            not_after: parsed.validity().not_after.timestamp(),
-        })
-    }
-}
+const ENCRYPTED_KEY: &str = "ENCRYPTED PRIVATE KEY";
 
 /// Reads the certificates of a PEM file, of a directory of PEM files, or of a trust store. Fails if
 /// there are none.
@@ -55,7 +28,14 @@ pub(super) fn read_certificates(
     if let Location::File(path) = location
         && path.is_dir()
     {
-        let certificates = rustls_native_certs::load_certs_from_paths(None, Some(path)).certs;
+        // Such a directory also has other files, and a link to each certificate.
+        let files = path.read_dir().into_iter().flatten().flatten();
+        let files = files.map(|file| file.path()).filter(|file| file.is_file());
+        let read = files.filter_map(|file| read_certificates(&file.into()).ok());
+        let mut certificates: Vec<_> = read.flatten().collect();
+        certificates.sort_by(|one, other| one.as_ref().cmp(other.as_ref()));
+        certificates.dedup();
+
         if certificates.is_empty() {
             return Err(unusable(location, "is a directory without certificates"));
         }
@@ -69,7 +49,7 @@ pub(super) fn read_certificates(
 
     let password = read_password(location, location.password())?;
     store::trusted(&bytes, password.as_ref().map(Secret::expose))
-        .map_err(|cause| unusable(location, cause))
+        .map_err(|cause| not_opened(location, cause, password.as_ref()))
 }
 
 /// Reads our certificate with its issuers, and its key.
@@ -87,9 +67,16 @@ pub(super) fn read_chain(identity: &Identity) -> Result<Chain, FileError> {
 
     let password = read_password(location, location.password())?;
     let key_password = read_password(location, identity.key_password.as_ref())?;
-    let password = password.as_ref().map(Secret::expose);
-    let key_password = key_password.as_ref().map(Secret::expose);
-    store::identity(&bytes, password, key_password).map_err(|cause| unusable(location, cause))
+    let passwords = [password.as_ref(), key_password.as_ref()];
+    let [of_store, of_key] = passwords.map(|password| password.map(Secret::expose));
+    store::identity(&bytes, of_store, of_key)
+        .map_err(|cause| not_opened(location, cause, passwords.into_iter().flatten()))
+}
+
+/// True if `location` has an encrypted key in PEM form.
+pub fn is_encrypted_key(location: &Location) -> bool {
+    read_content(location)
+        .is_ok_and(|bytes| pem::blocks(&decode(&bytes)).any(|block| block.label == ENCRYPTED_KEY))
 }
 
 /// True for a key store that opens even though [`read_chain`] fails, which means that the only key
@@ -109,53 +96,54 @@ fn pem_certificates(
     location: &Location,
     bytes: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
-    match certificates {
-        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        Ok(_) => Err(unusable(
-            location,
-            "has no certificate in PEM form, and is not a JKS or PKCS12 store",
-        )),
-        Err(_) => Err(unusable(location, "is not a complete PEM file")),
+    let text = decode(bytes);
+    let mut certificates = Vec::new();
+    for block in pem::blocks(&text).filter(|block| block.label == "CERTIFICATE") {
+        let der = block.der().map_err(|cause| unusable(location, &cause))?;
+        certificates.push(der.to_vec().into());
     }
+
+    if certificates.is_empty() {
+        let cause = "has no certificate in PEM form, and is not a JKS or PKCS12 store";
+        return Err(unusable(location, cause));
+    }
+    Ok(certificates)
 }
 
 /// Reads the private key of an identity from PEM, and decrypts it if it is encrypted.
 fn read_key(identity: &Identity) -> Result<PrivateKeyDer<'static>, FileError> {
     let location = &identity.key_file;
-    let bytes = read_content(location)?;
-    let text = std::str::from_utf8(&bytes).map_err(|_| unusable(location, "is not a PEM file"))?;
+    let no_key = || unusable(location, "has no private key in PEM form");
+    let text = decode(&read_content(location)?);
+    let block = pem::blocks(&text).find(|block| block.label.ends_with("PRIVATE KEY"));
+    let block = block.ok_or_else(no_key)?;
 
-    let encrypted = pem_blocks(text).find(|(label, _)| *label == "ENCRYPTED PRIVATE KEY");
-    if let Some((_, body)) = encrypted {
-        let Some(password) = read_password(location, identity.key_password.as_ref())? else {
-            return Err(unusable(
-                location,
-                "is encrypted, and no key_password_file is set (in a properties file: \
-                 ssl.key.password)",
-            ));
-        };
-        return decrypt(&body, &password).map_err(|cause| unusable(location, cause));
-    }
-
-    if text.contains("Proc-Type:") {
+    if block.body.is_some_and(|body| body.contains("Proc-Type:")) {
         return Err(unusable(
             location,
             "is encrypted in OpenSSL's old form: convert it with openssl pkcs8 -topk8",
         ));
     }
-    PrivateKeyDer::from_pem_slice(&bytes)
-        .map_err(|_| unusable(location, "has no private key in PEM form"))
+    let der = block.der().map_err(|cause| unusable(location, &cause))?;
+    if block.label != ENCRYPTED_KEY {
+        return PrivateKeyDer::try_from(der.to_vec()).map_err(|_| no_key());
+    }
+
+    let Some(password) = read_password(location, identity.key_password.as_ref())? else {
+        return Err(unusable(
+            location,
+            "is encrypted, and no key_password_file is set (in a properties file: \
+             ssl.key.password)",
+        ));
+    };
+    decrypt(&der, &password).map_err(|cause| not_opened(location, cause, [&password]))
 }
 
-fn decrypt(base64: &str, password: &Secret) -> Result<PrivateKeyDer<'static>, &'static str> {
+fn decrypt(der: &[u8], password: &Secret) -> Result<PrivateKeyDer<'static>, &'static str> {
     const UNSUPPORTED: &str = "has an encryption that truemirror does not support: convert it \
                                with openssl pkcs8 -topk8 -v2 aes-256-cbc";
 
-    let der = BASE64_STANDARD
-        .decode(base64)
-        .map_err(|_| "has no valid encrypted key")?;
-    let info = EncryptedPrivateKeyInfoOwned::try_from(der.as_slice()).map_err(|_| UNSUPPORTED)?;
+    let info = EncryptedPrivateKeyInfoOwned::try_from(der).map_err(|_| UNSUPPORTED)?;
     let key = info
         .decrypt(password.expose().as_bytes())
         .map_err(|_| "cannot be decrypted: the password is wrong")?;
@@ -173,14 +161,14 @@ fn read_password(
     })
 }
 
-/// Reads a store as it is, or PEM in UTF-8 with its line breaks.
+/// Reads the bytes of a store, or of PEM text.
 fn read_content(location: &Location) -> Result<Zeroizing<Vec<u8>>, FileError> {
     let file = match location {
         Location::File(file) | Location::Store { file, .. } => file,
         Location::Property(property) => {
             let source = SecretSource::Property(property.clone());
             let text = read_secret(&source).map_err(|error| FileError::new(&error))?;
-            return Ok(with_line_breaks(text.expose()));
+            return Ok(Zeroizing::new(text.expose().into()));
         }
     };
 
@@ -188,47 +176,18 @@ fn read_content(location: &Location) -> Result<Zeroizing<Vec<u8>>, FileError> {
     if location.password().is_some() {
         refuse_pipe(file).map_err(unreadable)?;
     }
-    let bytes = read_limited(file, LARGEST_BUNDLE_BYTES).map_err(unreadable)?;
-
-    // Without a byte-order mark the bytes stay as they are, because comments in a PEM file may have
-    // any encoding.
-    if store::is_store(&bytes) || !matches!(bytes.first(), Some(0xef | 0xfe | 0xff)) {
-        return Ok(bytes);
-    }
-    let text = decode(&bytes).map_err(|_| unusable(location, "is not a PEM file"))?;
-    Ok(Zeroizing::new(text.into_owned().into_bytes()))
+    read_limited(file, LARGEST_BUNDLE_BYTES).map_err(unreadable)
 }
 
-/// The label and the body of each PEM block, the body without white space.
-fn pem_blocks(text: &str) -> impl Iterator<Item = (&str, Zeroizing<String>)> {
-    text.split("-----BEGIN ").skip(1).filter_map(|block| {
-        let (label, rest) = block.split_once("-----")?;
-        let (spaced, _) = rest.split_once("-----END ")?;
-        let mut body = Zeroizing::new(String::with_capacity(spaced.len()));
-        body.extend(spaced.split_whitespace());
-        Some((label, body))
-    })
-}
-
-/// Restores the line breaks of PEM, which the continuation lines of a properties file join into one
-/// line.
-fn with_line_breaks(text: &str) -> Zeroizing<Vec<u8>> {
-    let mut pem = Zeroizing::new(Vec::with_capacity(text.len().saturating_mul(2)));
-    for (label, body) in pem_blocks(text) {
-        let body = body.as_str();
-        for part in [
-            "-----BEGIN ",
-            label,
-            "-----\n",
-            body,
-            "\n-----END ",
-            label,
-            "-----\n",
-        ] {
-            pem.extend_from_slice(part.as_bytes());
-        }
-    }
-    pem
+/// The error for a store or a key that one of `passwords` should have opened.
+fn not_opened<'p>(
+    location: &Location,
+    cause: &str,
+    passwords: impl IntoIterator<Item = &'p Secret>,
+) -> FileError {
+    let stray_space = passwords.into_iter().map(Secret::stray_space).max();
+    let stray_space = stray_space.unwrap_or_default();
+    unusable(location, &format!("{cause}{stray_space}"))
 }
 
 fn unusable(location: &Location, what: &str) -> FileError {
@@ -302,6 +261,56 @@ mod tests {
                 read_certificates(&store.clone().into()).unwrap()
             );
         }
+    }
+
+    #[test]
+    fn a_rejected_password_that_ends_with_a_space_says_so() {
+        let said = read("aes-256.pem", Some("secret \r\n")).unwrap_err();
+        let wanted = "the password is wrong; the password ends with a space";
+        assert!(said.ends_with(wanted), "{said}");
+    }
+
+    #[test]
+    fn text_in_another_encoding_before_a_key_is_ignored() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("key.pem");
+        let pem = std::fs::read(key_file("plain.pem")).unwrap();
+        std::fs::write(&path, [&b"friendlyName: M\xfcller\n"[..], &pem].concat()).unwrap();
+
+        let plain = read("plain.pem", None).unwrap();
+        assert_eq!(read(path.to_str().unwrap(), None), Ok(plain));
+    }
+
+    #[test]
+    fn a_bundle_has_all_certificates_of_its_parts_or_names_the_damaged_line() {
+        let [first, second] = ["first", "second"].map(|name| {
+            let made = rcgen::generate_simple_self_signed([name.to_owned()]);
+            made.unwrap().cert
+        });
+        let (one, other) = (first.pem(), second.pem());
+        let both = vec![first.der().clone(), second.der().clone()];
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("ca.pem");
+        let read = |text: String| {
+            std::fs::write(&path, text).unwrap();
+            read_certificates(&path.clone().into()).map_err(|error| error.to_string())
+        };
+
+        for text in [
+            format!("\u{feff}{one}\u{feff}{other}"),
+            format!("{}{other}", one.trim_end()),
+            format!("{}\u{feff}{other}", one.trim_end()),
+            format!("{one}  {}", other.replace('\n', "\r\n  ")),
+            format!("{one}#{one}{other}"),
+        ] {
+            assert_eq!(read(text.clone()).as_ref(), Ok(&both), "{text}");
+            let in_directory = read_certificates(&dir.path().to_owned().into());
+            assert_eq!(in_directory.unwrap().len(), 2);
+        }
+
+        let cut = one.split_once("-----END").unwrap().0;
+        let said = read(format!("\n{cut}{other}")).unwrap_err();
+        assert!(said.ends_with("the block in line 2 is damaged"), "{said}");
     }
 
     #[test]

@@ -3,10 +3,10 @@
 
 use rustls::pki_types::CertificateDer;
 use tokio_rustls::server::TlsStream;
-use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
+use x509_cert::ext::pkix::name::GeneralName;
 
-use super::certificate::CertificateFacts;
 use super::subject::subject;
+use super::x509::{self, CertificateFacts};
 
 /// `None` if the client has presented no certificate, or one without any name.
 pub fn client_name<S>(stream: &TlsStream<S>) -> Option<String> {
@@ -24,14 +24,11 @@ fn name_in(certificate: &CertificateDer<'_>) -> Option<String> {
 }
 
 fn alternative_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    let extension = parsed.subject_alternative_name().ok()??;
-
-    let mut names = extension.value.general_names.iter();
-    names.find_map(|name| match name {
-        GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => {
-            Some((*name).to_owned())
-        }
+    let names = x509::alternative_names(&x509::parse(certificate)?).ok()??;
+    names.0.iter().find_map(|name| match name {
+        GeneralName::DnsName(name)
+        | GeneralName::Rfc822Name(name)
+        | GeneralName::UniformResourceIdentifier(name) => Some(name.to_string()),
         _ => None,
     })
 }

@@ -3,8 +3,9 @@
 //! memory.
 
 use ring::digest::{Context, Digest, SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN};
-use x509_parser::der_parser::parse_der;
 use zeroize::Zeroizing;
+
+use super::key_pair::octets_of_field;
 
 /// The first bytes of a store.
 pub(super) const MAGIC: &[u8] = b"\xfe\xed\xfe\xed";
@@ -106,8 +107,7 @@ impl<'b> Jks<'b> {
 
 /// Decrypts the key of an entry to PKCS #8. `None` if the password is wrong.
 pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Option<Zeroizing<Vec<u8>>> {
-    let (_, info) = parse_der(encrypted).ok()?;
-    let data = info.as_sequence().ok()?.get(1)?.as_slice().ok()?;
+    let data = octets_of_field(encrypted, 1)?;
     let (salt, rest) = data.split_at_checked(SHA1_OUTPUT_LEN)?;
     let (secret, checksum) = rest.split_last_chunk::<SHA1_OUTPUT_LEN>()?;
 

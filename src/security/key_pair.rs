@@ -4,35 +4,42 @@
 use std::ops::RangeInclusive;
 
 use rustls::pki_types::{PrivateKeyDer, PrivateSec1KeyDer};
-use x509_parser::der_parser::ber::BerObjectContent;
-use x509_parser::der_parser::parse_der;
-use x509_parser::oid_registry::{OID_EC_P256, OID_NIST_EC_P384, OID_SIG_ED25519};
-use x509_parser::prelude::{FromDer as _, X509Certificate};
-use x509_parser::public_key::PublicKey;
+use x509_cert::der::Decode as _;
+use x509_cert::der::asn1::{AnyRef, ObjectIdentifier, OctetStringRef, UintRef};
+use x509_cert::der::oid::db::rfc5912::{
+    ID_EC_PUBLIC_KEY, RSA_ENCRYPTION, SECP_256_R_1, SECP_384_R_1,
+};
+use x509_cert::der::oid::db::rfc8410::ID_ED_25519;
 use zeroize::{Zeroize as _, Zeroizing};
+
+use super::x509;
 
 /// The key types that ring can sign with, for error messages.
 pub(super) const SUPPORTED_KEYS: &str =
     "RSA with 2048 to 4096 bits, EC with P-256 or P-384, or Ed25519";
 
-/// The modulus lengths of these RSA keys in DER, which may add a leading zero.
-const MODULUS_BYTES: RangeInclusive<usize> = 256..=513;
+/// The modulus lengths of these RSA keys.
+const MODULUS_BYTES: RangeInclusive<usize> = 256..=512;
 
 /// True if the certificate is for a key that is none of [`SUPPORTED_KEYS`].
 pub(super) fn has_unsupported_key(certificate: &[u8]) -> bool {
-    let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
+    let Some(certificate) = x509::parse(certificate) else {
         return false;
     };
 
-    let algorithm = &certificate.public_key().algorithm;
-    match certificate.public_key().parsed() {
-        Ok(PublicKey::RSA(key)) => !MODULUS_BYTES.contains(&key.modulus.len()),
-        Ok(PublicKey::EC(_)) => {
-            let curve = algorithm.parameters.as_ref();
-            let curve = curve.and_then(|curve| curve.as_oid().ok());
-            curve.is_none_or(|curve| curve != OID_EC_P256 && curve != OID_NIST_EC_P384)
+    let key = certificate.subject_public_key_info();
+    match key.algorithm.oid {
+        RSA_ENCRYPTION => {
+            let numbers = Vec::<UintRef<'_>>::from_der(key.subject_public_key.raw_bytes());
+            let modulus = numbers.ok().and_then(|numbers| numbers.first().copied());
+            !modulus.is_some_and(|modulus| MODULUS_BYTES.contains(&modulus.as_bytes().len()))
         }
-        _ => algorithm.algorithm != OID_SIG_ED25519,
+        ID_EC_PUBLIC_KEY => {
+            let curve = key.algorithm.parameters.as_ref();
+            let curve = curve.and_then(|curve| curve.decode_as::<ObjectIdentifier>().ok());
+            !matches!(curve, Some(SECP_256_R_1 | SECP_384_R_1))
+        }
+        other => other != ID_ED_25519,
     }
 }
 
@@ -62,12 +69,11 @@ fn private_number<'k>(key: &'k PrivateKeyDer<'_>) -> Option<&'k [u8]> {
     octets_of_field(sec1, 1)
 }
 
-fn octets_of_field(sequence: &[u8], index: usize) -> Option<&[u8]> {
-    let (_, fields) = parse_der(sequence).ok()?;
-    match fields.as_sequence().ok()?.get(index)?.content {
-        BerObjectContent::OctetString(octets) => Some(octets),
-        _ => None,
-    }
+/// The content of a field of a DER sequence, if that field is an octet string.
+pub(super) fn octets_of_field(sequence: &[u8], index: usize) -> Option<&[u8]> {
+    let fields = Vec::<AnyRef<'_>>::from_der(sequence).ok()?;
+    let octets: &OctetStringRef = fields.get(index)?.decode_as().ok()?;
+    Some(octets.as_bytes())
 }
 
 /// An EC key in the form SEC1.
@@ -78,8 +84,11 @@ fn ec_key(private: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
     const PUBLIC_KEY_FIELD: u8 = 0xa1;
     const VERSION_1: &[u8] = &[2, 1, 1];
 
-    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    let public: &[u8] = &parsed.public_key().subject_public_key.data;
+    let parsed = x509::parse(certificate)?;
+    let public = parsed
+        .subject_public_key_info()
+        .subject_public_key
+        .raw_bytes();
 
     let private = Zeroizing::new(der_element(OCTET_STRING, &[private])?);
     let public = der_element(BIT_STRING, &[&[0], public])?;

@@ -7,6 +7,7 @@ mod client_name;
 mod connection_limit;
 mod jks;
 mod key_pair;
+mod pem;
 mod secret;
 mod store;
 mod subject;
@@ -15,8 +16,9 @@ mod tls_error;
 mod trusted;
 mod users;
 mod watched;
+mod x509;
 
-pub use self::certificate::CertificateFacts;
+pub use self::certificate::is_encrypted_key;
 pub use self::client_name::client_name;
 pub use self::connection_limit::{ConnectionLimit, ConnectionLimitError, ConnectionPermit};
 pub use self::secret::{Secret, SecretError, read_secret};
@@ -25,3 +27,4 @@ pub use self::tls::{CertificateCallback, TlsClient, TlsServer, UnusablePart, cli
 pub use self::tls_error::TlsError;
 pub use self::users::{Role, Roles, User, Users, UsersError};
 pub use self::watched::{FileError, Watched};
+pub use self::x509::CertificateFacts;

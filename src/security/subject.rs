@@ -3,7 +3,10 @@
 //! commands that it prints.
 
 use rustls::pki_types::CertificateDer;
-use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, X509Certificate};
+use x509_cert::attr::AttributeTypeAndValue;
+use x509_cert::der::Encode as _;
+
+use super::x509;
 
 /// The attributes that have a keyword in RFC 2253.
 const KEYWORDS: [(&str, &str); 9] = [
@@ -20,9 +23,8 @@ const KEYWORDS: [(&str, &str); 9] = [
 
 /// `None` if the subject is empty or has an unusual encoding.
 pub(super) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
-    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let mut names = Vec::new();
-    for name in parsed.subject().iter() {
+    for name in x509::parse(certificate)?.subject().iter_rdn() {
         let attributes: Option<Vec<String>> = name.iter().map(attribute).collect();
         names.push(attributes?.join("+"));
     }
@@ -31,18 +33,15 @@ pub(super) fn subject(certificate: &CertificateDer<'_>) -> Option<String> {
     (!names.is_empty()).then(|| names.join(","))
 }
 
-fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
-    let oid = attribute.attr_type().to_id_string();
+fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
+    let oid = attribute.oid.to_string();
     if let Some((_, keyword)) = KEYWORDS.iter().find(|(known, _)| *known == oid) {
-        return Some(format!("{keyword}={}", escaped(attribute.as_str().ok()?)));
+        return Some(format!("{keyword}={}", escaped(x509::text_of(attribute)?)));
     }
 
-    // Other values are DER in hexadecimal digits. A length below 128 takes one byte.
-    let value = attribute.attr_value();
-    let length = u8::try_from(value.data.len()).ok().filter(|n| *n < 128)?;
-    let header = [u8::try_from(value.tag().0).ok()?, length];
-    let bytes = header.iter().chain(value.data);
-    let digits: Vec<String> = bytes.map(|byte| format!("{byte:02x}")).collect();
+    // Other values are DER in hexadecimal digits.
+    let der = attribute.value.to_der().ok()?;
+    let digits: Vec<String> = der.iter().map(|byte| format!("{byte:02x}")).collect();
     Some(format!("{oid}=#{}", digits.concat()))
 }
 

@@ -14,13 +14,14 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use truemirror_config::{ClientTls, Identity, Location, SecretSource, ServerTls};
 
-use super::certificate::{CertificateFacts, has_locked_key, read_certificates, read_chain};
+use super::certificate::{has_locked_key, read_certificates, read_chain};
 use super::key_pair::{SUPPORTED_KEYS, has_unsupported_key};
 use super::store::Chain;
 use super::subject::subject;
 use super::tls_error::TlsError;
 use super::trusted::{Outdated, Trusted, is_version_1};
 use super::watched::{FileError, Watched};
+use super::x509::CertificateFacts;
 
 /// A callback that receives the name and the expiry date of our own certificate, each time it is
 /// read.

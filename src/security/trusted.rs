@@ -8,7 +8,9 @@ use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme};
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_cert::Version;
+
+use super::x509::{self, Fields};
 
 /// The certificates that are accepted.
 #[derive(Debug)]
@@ -37,10 +39,10 @@ pub(super) struct SelfSigned {
 
 impl SelfSigned {
     fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+        let parsed = x509::parse(certificate)?;
         let digest = ring::digest::digest(&ring::digest::SHA256, certificate);
         let bytes = digest.as_ref().iter().map(|byte| format!("{byte:02X}"));
-        (parsed.subject().as_raw() == parsed.issuer().as_raw()).then(|| Self {
+        (parsed.subject() == parsed.issuer()).then(|| Self {
             subject: parsed.subject().to_string(),
             fingerprint: bytes.collect::<Vec<_>>().join(":"),
         })
@@ -69,18 +71,14 @@ impl From<Outdated> for Error {
 }
 
 pub(crate) fn is_version_1(certificate: &CertificateDer<'_>) -> bool {
-    X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| parsed.version().0 == 0)
+    x509::parse(certificate).is_some_and(|parsed| parsed.version() == Version::V1)
 }
 
-fn has_only_common_name(certificate: &X509Certificate<'_>, host: &ServerName<'_>) -> bool {
-    let (Ok(None), ServerName::DnsName(host)) = (certificate.subject_alternative_name(), host)
-    else {
+fn has_only_common_name(certificate: &Fields, host: &ServerName<'_>) -> bool {
+    let (Ok(None), ServerName::DnsName(host)) = (x509::alternative_names(certificate), host) else {
         return false;
     };
-    certificate.subject().iter_common_name().any(|name| {
-        name.as_str()
-            .is_ok_and(|name| name.eq_ignore_ascii_case(host.as_ref()))
-    })
+    x509::common_names(certificate).any(|name| name.eq_ignore_ascii_case(host.as_ref()))
 }
 
 /// Checks a certificate that `ca_file` itself contains: it must be within its validity period, and
@@ -90,14 +88,12 @@ fn check_listed(
     host: &ServerName<'_>,
     now: UnixTime,
 ) -> Result<(), Error> {
-    let (_, parsed) =
-        X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
-    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    let parsed = x509::parse(certificate).ok_or(CertificateError::BadEncoding)?;
     let validity = parsed.validity();
-    if now < validity.not_before.timestamp() {
+    if now.as_secs() < validity.not_before.to_unix_duration().as_secs() {
         return Err(CertificateError::NotValidYet.into());
     }
-    if now > validity.not_after.timestamp() {
+    if now.as_secs() > validity.not_after.to_unix_duration().as_secs() {
         return Err(CertificateError::Expired.into());
     }
     // Without a list of host names, the common name is the host name. Java and OpenSSL do the same,
@@ -121,10 +117,8 @@ impl Trusted {
             return Ok(ServerCertVerified::assertion());
         }
 
-        match X509Certificate::from_der(certificate) {
-            Ok((_, parsed)) if has_only_common_name(&parsed, host) => {
-                Err(Outdated::CommonName.into())
-            }
+        match x509::parse(certificate) {
+            Some(parsed) if has_only_common_name(&parsed, host) => Err(Outdated::CommonName.into()),
             _ => Err(why.into()),
         }
     }

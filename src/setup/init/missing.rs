@@ -3,8 +3,9 @@
 //! next to the configuration. `negotiation` decides what to ask for.
 
 use std::io::Read as _;
+use std::path::PathBuf;
 
-use truemirror_security::{Store, store_kind};
+use truemirror_security::{Store, is_encrypted_key, store_kind};
 
 use super::files::Files;
 use super::names::Peer;
@@ -109,7 +110,7 @@ impl Missing<'_> {
     fn ask_for_pem_key(&mut self) -> Result<(), InitError> {
         let default = self.earlier_answer(&["key_file"]);
         let key = self.ask_for_key("key_file", "Private key file (PEM)", default.as_deref())?;
-        if std::fs::read_to_string(key).is_ok_and(|text| text.contains("ENCRYPTED")) {
+        if is_encrypted_key(&PathBuf::from(key).into()) {
             self.ask_for_key_password()?;
         }
         Ok(())
