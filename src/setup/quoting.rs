@@ -1,31 +1,18 @@
 //! Quotes and escapes strings as TOML keys and values, for generated configuration files.
 
+use toml_writer::{ToTomlKey as _, TomlKeyBuilder};
+
 /// A name as a key: bare where that is allowed.
 pub fn key(name: &str) -> String {
-    let is_bare = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    if !name.is_empty() && name.chars().all(is_bare) {
-        return name.to_owned();
-    }
-    value(name)
+    name.to_toml_key()
 }
 
-/// A text in quotes. A text with backslashes, such as a regular expression, becomes a literal
-/// string if TOML allows that, so that its backslashes need no escape.
+/// A text in quotes. It is quoted like a key, which always fits on one line and so also into a
+/// comment. A regular expression becomes a literal string, whose backslashes need no escape.
 pub fn value(text: &str) -> String {
-    if text.contains('\\') && !text.chars().any(|c| c == '\'' || c.is_control()) {
-        return format!("'{text}'");
-    }
-
-    let mut quoted = String::from("\"");
-    for c in text.chars() {
-        match c {
-            '"' | '\\' => quoted.extend(['\\', c]),
-            c if c.is_control() => quoted.push_str(&format!("\\u{:04X}", u32::from(c))),
-            c => quoted.push(c),
-        }
-    }
-    quoted.push('"');
-    quoted
+    let quoted = TomlKeyBuilder::new(text);
+    let unescaped = quoted.as_basic_pretty().or_else(|| quoted.as_literal());
+    unescaped.unwrap_or_else(|| quoted.as_basic()).to_toml_key()
 }
 
 /// A list of texts.
@@ -47,8 +34,8 @@ mod tests {
             ("", "\"\""),
             ("a\\.b", "'a\\.b'"),
             ("say \"a'\\b\"", "\"say \\\"a'\\\\b\\\"\""),
-            ("a\nb\u{7f}", "\"a\\u000Ab\\u007F\""),
-            ("a\\\nb", "\"a\\\\\\u000Ab\""),
+            ("a\nb\u{7f}", "\"a\\nb\\u007F\""),
+            ("a\\\nb", "\"a\\\\\\nb\""),
             ("zo\u{eb}", "\"zo\u{eb}\""),
         ] {
             let found = key(name);

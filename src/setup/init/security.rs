@@ -298,7 +298,7 @@ mod tests {
             (
                 &[("username", "a\"b"), ("password_env", "P")],
                 "SASL_PLAINTEXT",
-                "protocol = \"SASL_PLAINTEXT\"\nusername = \"a\\\"b\"\npassword_env = \"P\"\n",
+                "protocol = \"SASL_PLAINTEXT\"\nusername = 'a\"b'\npassword_env = \"P\"\n",
             ),
             (
                 &[
