@@ -170,10 +170,11 @@ fn check_follower(id: BrokerId) -> io::Result<()> {
 mod tests {
     use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-    use bytes::BytesMut;
+    use futures::StreamExt as _;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpStream;
     use tokio::sync::{Semaphore, mpsc, watch};
+    use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
     use truemirror_domain::takeover::{CutLog, Unserved};
     use truemirror_domain::types::LeaderEpoch;
     use truemirror_wire::api::fetch::{FetchPartition, FetchTopic, ReplicaState};
@@ -184,7 +185,6 @@ mod tests {
 
     use super::super::broker::alive;
     use super::super::load::{Chunk, Content, Load};
-    use super::super::peer::read_frame;
     use super::*;
     use crate::logs::LogKey;
 
@@ -203,8 +203,8 @@ mod tests {
         let frame = RequestFrame::encode(request, version, "broker-1-fetcher-0").unwrap();
         let mut frame = frame.number(5).unwrap();
         stream.write_all_buf(&mut frame).await.unwrap();
-        let response = read_frame(stream, &mut BytesMut::new()).await.unwrap()?;
-        let mut reader = Reader::new(response);
+        let mut responses = FramedRead::new(stream, LengthDelimitedCodec::new());
+        let mut reader = Reader::new(responses.next().await?.unwrap().freeze());
         assert_eq!(response_correlation_id(&mut reader), Ok(5));
         Some(decode_response::<R>(version, &mut reader).unwrap())
     }

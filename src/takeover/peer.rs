@@ -5,42 +5,40 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use futures::StreamExt as _;
+use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
+use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
 use truemirror_host::Stream;
 use truemirror_wire::bounded::Reader;
-use truemirror_wire::frame::{LENGTH_BYTES, RequestHeader, checked_length, encode_response};
+use truemirror_wire::frame::{RequestHeader, encode_response};
 use truemirror_wire::schema::Request;
 
 /// The maximum size of a request. A follower's Fetch request only names the partitions that we
 /// lead.
 const REQUEST_BYTES: usize = 1 << 20;
 
-/// The maximum amount of memory to reserve before the bytes arrive.
-const RESERVED_BYTES: usize = 16 * 1024;
-
 /// The longest wait for the next request, and for a follower to take its response.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The connection of a real broker.
 pub(super) struct Peer {
-    stream: Box<dyn Stream>,
-    buffer: BytesMut,
+    frames: FramedRead<Box<dyn Stream>, LengthDelimitedCodec>,
 }
 
 impl Peer {
     pub(super) fn new(stream: impl Stream + 'static) -> Self {
+        let mut codec = LengthDelimitedCodec::new();
+        codec.set_max_frame_length(REQUEST_BYTES);
         Self {
-            stream: Box::new(stream),
-            buffer: BytesMut::new(),
+            frames: FramedRead::new(Box::new(stream), codec),
         }
     }
 
     /// The header of the next request, and the rest of it.
     pub(super) async fn next_request(&mut self) -> io::Result<(RequestHeader, Reader)> {
-        let frame = timeout(TIMEOUT, read_frame(&mut self.stream, &mut self.buffer)).await??;
-        let mut reader = Reader::new(frame.ok_or(io::ErrorKind::UnexpectedEof)?);
+        let frame = timeout(TIMEOUT, self.frames.next()).await?;
+        let mut reader = Reader::new(frame.ok_or(io::ErrorKind::UnexpectedEof)??.freeze());
         let header = RequestHeader::decode(&mut reader).map_err(io::Error::other)?;
         Ok((header, reader))
     }
@@ -60,9 +58,10 @@ impl Peer {
     ) -> io::Result<()> {
         let frame = encode_response::<R>(&response, header.version, header.correlation_id);
         let mut frame = frame.map_err(io::Error::other)?;
-        timeout(TIMEOUT, self.stream.write_all_buf(&mut frame)).await??;
+        let stream = self.frames.get_mut();
+        timeout(TIMEOUT, stream.write_all_buf(&mut frame)).await??;
         // A TLS stream buffers the bytes until it is flushed.
-        timeout(TIMEOUT, self.stream.flush()).await?
+        timeout(TIMEOUT, stream.flush()).await?
     }
 }
 
@@ -73,28 +72,4 @@ pub(super) fn decode<R: Request>(header: &RequestHeader, mut reader: Reader) -> 
         return Err(io::Error::other(message));
     }
     header.decode_body(&mut reader).map_err(io::Error::other)
-}
-
-/// The next frame without its length; `None` if the peer has left.
-pub(super) async fn read_frame(
-    stream: &mut impl Stream,
-    buffer: &mut BytesMut,
-) -> io::Result<Option<Bytes>> {
-    loop {
-        let mut missing = LENGTH_BYTES;
-        if let Some(prefix) = buffer.first_chunk::<LENGTH_BYTES>() {
-            let length = checked_length(*prefix, REQUEST_BYTES).map_err(io::Error::other)?;
-            let whole = length.saturating_add(LENGTH_BYTES);
-            if buffer.len() >= whole {
-                buffer.advance(LENGTH_BYTES);
-                return Ok(Some(buffer.split_to(length).freeze()));
-            }
-            missing = whole.saturating_sub(buffer.len());
-        }
-
-        buffer.reserve(missing.min(RESERVED_BYTES));
-        if stream.read_buf(buffer).await? == 0 {
-            return Ok(None);
-        }
-    }
 }
