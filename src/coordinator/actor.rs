@@ -17,13 +17,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
+use truemirror_domain::backoff::Backoff;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::shard::{Draft, Shard};
 use truemirror_domain::state_topic::failover_point::{FailoverPoint, OldCluster};
 use truemirror_domain::state_topic::notes::{Note, NoteKey};
 use truemirror_domain::state_topic::values::{CoordinatorValue, StateKey, StateRecord, StateValue};
 use truemirror_host::random::random;
-use truemirror_kafka::network::backoff::Backoff;
 
 use super::log::{LogError, StateLog};
 use super::model::ReadModel;

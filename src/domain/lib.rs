@@ -8,6 +8,7 @@ pub mod access;
 pub mod address;
 pub mod append;
 pub mod assign;
+pub mod backoff;
 pub mod broker_limits;
 pub mod comparison;
 pub mod error_chain;

@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use tokio::time::{Instant, sleep};
+use truemirror_domain::backoff::Backoff;
 use truemirror_domain::types::TopicPartition;
 use truemirror_host::random::random;
 use truemirror_kafka::cluster::{Cluster, Lane, Topics};
-use truemirror_kafka::network::backoff::Backoff;
 use truemirror_kafka::offsets::OffsetKind::{self, HighWatermark, LastStable, LogStart};
 use truemirror_kafka::offsets::PartitionError;
 use truemirror_kafka::offsets::log_ends::{EndsError, EndsResult, LogEnds};

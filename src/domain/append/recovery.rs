@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::{AppendFailure, AppendMachine, AppendPhase, Effect, EndRead};
+use crate::backoff::doubled;
 
 impl AppendMachine {
     /// Backs off exponentially before the next attempt. The first attempt is immediate.
@@ -20,8 +21,7 @@ impl AppendMachine {
     }
 
     pub(super) fn doubled_pause(&self, times: u32) -> Duration {
-        let doubled = self.config.first_pause.saturating_mul(1 << times.min(16));
-        doubled.min(self.config.max_pause)
+        doubled(self.config.first_pause, times, self.config.max_pause)
     }
 
     pub(super) fn wait(&mut self, pause: Duration) -> Effect {

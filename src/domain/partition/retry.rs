@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use crate::backoff::doubled;
+
 /// Retries of a FAILED partition (`[mirror.retry]`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
@@ -19,8 +21,7 @@ impl RetryPolicy {
     /// `max`. `jitter`, from 0 to 1, changes the wait by up to 20 %, so that partitions do not
     /// retry together.
     pub fn delay(&self, attempt: u32, jitter: f64) -> Duration {
-        let factor = 1_u32.checked_shl(attempt.min(31)).unwrap_or(u32::MAX);
-        let wait = self.initial.saturating_mul(factor).min(self.max);
+        let wait = doubled(self.initial, attempt, self.max);
         let jitter = if jitter.is_finite() {
             jitter.clamp(0.0, 1.0)
         } else {

@@ -9,10 +9,10 @@ use truemirror_domain::failover::loss::UNNAMED_CLUSTERS;
 use truemirror_domain::side::Side;
 
 use super::ClusterError;
-use crate::network::backoff::Backoff;
 use crate::network::connect::{Address, ConnectError};
 use crate::network::connection::ConnectionOptions;
 use crate::network::dial::Secured;
+use truemirror_domain::backoff::Backoff;
 
 /// How to reach a cluster.
 #[derive(Clone, Debug)]

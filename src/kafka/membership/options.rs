@@ -13,10 +13,10 @@ use truemirror_wire::consumer_protocol::{TopicPartitions, by_topic, one_by_one};
 use truemirror_wire::error_code::ErrorCode;
 
 use super::Identity;
-use crate::network::backoff::Backoff;
 use crate::network::connect::Address;
 use crate::network::connection::UnsupportedVersion;
 use crate::network::dial::Secured;
+use truemirror_domain::backoff::Backoff;
 
 /// All partitions that must be assigned to a member, with their leaders. `None` while they are
 /// unknown: then all members keep their partitions.

@@ -2,7 +2,6 @@
 //! with TCP, TLS, SASL authentication, pipelining and pooling. Metadata and partition leaders are
 //! handled one level up, in `cluster`.
 
-pub mod backoff;
 pub mod connect;
 pub mod connection;
 pub mod dial;

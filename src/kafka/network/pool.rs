@@ -17,11 +17,11 @@ use truemirror_domain::types::BrokerId;
 use truemirror_host::random::random;
 
 use crate::mutex::lock;
-use crate::network::backoff::Backoff;
 use crate::network::connect::{Address, Closing, Connect, ConnectError};
 use crate::network::connection::{Connection, ConnectionOptions, RequestError};
 use crate::network::dial::Secured;
 use crate::network::errors::is_connection_refused;
+use truemirror_domain::backoff::Backoff;
 
 /// The longest pause after a refused connection. It is short, because such an attempt costs no
 /// broker any work, and a failover waits for several failed attempts before it concludes that the

@@ -26,11 +26,11 @@ use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::{Record, Records, RecordsError, is_abort_marker};
 
 use crate::cluster::{Cluster, Lane, Topics};
-use crate::network::backoff::Backoff;
 pub use crate::network::errors::is_retriable_leader_error;
 use crate::offsets::OffsetKind;
 use crate::offsets::log_ends::{EndsError, LogEnds};
 pub use crate::records::read_error::{ReadError, TransientError};
+use truemirror_domain::backoff::Backoff;
 
 /// How long a broker may wait with its response until the log has grown.
 const LONG_POLL: Duration = Duration::from_millis(500);

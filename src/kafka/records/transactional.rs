@@ -35,8 +35,8 @@ use super::append::classify;
 use crate::cluster::{Cluster, Lane, Topics};
 use crate::consumer_groups::committed::is_retriable_group_error;
 use crate::consumer_groups::offsets::coordinators_of_type;
-use crate::network::backoff::Backoff;
 use crate::offsets::{broker_message, broker_timeout_ms};
+use truemirror_domain::backoff::Backoff;
 
 /// `FindCoordinatorRequest.CoordinatorType.TRANSACTION`.
 const TRANSACTION: i8 = 1;

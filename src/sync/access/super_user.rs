@@ -18,6 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::debug;
 use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::backoff::Backoff;
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::topics::read_only::{is_probe, probe, probe_group};
 use truemirror_domain::types::BrokerId;
@@ -27,7 +28,6 @@ use truemirror_kafka::admin::acls::{
     no_super_user,
 };
 use truemirror_kafka::cluster::{Cluster, Lane};
-use truemirror_kafka::network::backoff::Backoff;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 

@@ -23,6 +23,7 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use truemirror_config::NamePatterns;
 use truemirror_coordinator::{Handle, Unavailable};
+use truemirror_domain::backoff::Backoff;
 use truemirror_domain::state_topic::config_mismatch::ConfigMismatch;
 use truemirror_domain::state_topic::retention::{RETENTION_LIMITS, RETENTION_MS, Retention};
 use truemirror_domain::topics::cleaning::POLICY;
@@ -34,7 +35,6 @@ use truemirror_kafka::admin::{
     describe_some_configs, effective, with_defaults_of,
 };
 use truemirror_kafka::cluster::tools::Tools;
-use truemirror_kafka::network::backoff::Backoff;
 use truemirror_kafka::network::connection::{Connection, RequestError};
 
 use super::alter::{TOPICS_AT_ONCE, alter};

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use truemirror_domain::backoff::Backoff;
 use truemirror_host::random::random;
-use truemirror_kafka::network::backoff::Backoff;
 
 /// The usual pauses between polls.
 pub(crate) const PAUSES: Backoff = Backoff {

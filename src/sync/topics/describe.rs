@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use truemirror_domain::backoff::Backoff;
 use truemirror_domain::types::TopicId;
 use truemirror_kafka::admin::Configs;
 use truemirror_kafka::admin::source_topic::SourceTopic;
 use truemirror_kafka::cluster::{Lane, TopicMetadata};
-use truemirror_kafka::network::backoff::Backoff;
 use truemirror_kafka::network::connection::Connection;
 use truemirror_wire::error_code::ErrorCode;
 

@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use truemirror_domain::backoff::Backoff;
 use truemirror_domain::failover::source_liveness::SILENT;
 use truemirror_host::random::random;
-use truemirror_kafka::network::backoff::Backoff;
 
 /// Pauses between rounds while something must be retried.
 pub(super) const RETRIES: Backoff = Backoff {

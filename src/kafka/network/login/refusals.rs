@@ -13,8 +13,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use truemirror_security::Secret;
 
-use crate::network::backoff::Backoff;
 use crate::network::errors::LoginError;
+use truemirror_domain::backoff::Backoff;
 
 /// The backoff after rejections. An account that is tried more often may be locked.
 pub(super) const PAUSES: Backoff = Backoff {

@@ -28,12 +28,14 @@ impl Backoff {
         let Some(doublings) = failures.checked_sub(1) else {
             return Duration::ZERO;
         };
-        let full = 2_u32
-            .checked_pow(doublings)
-            .and_then(|factor| self.first.checked_mul(factor))
-            .map_or(self.cap, |pause| pause.min(self.cap));
-        full.mul_f64(1.0 - random.clamp(0.0, 1.0) / 2.0)
+        let share = 1.0 - random.clamp(0.0, 1.0) / 2.0;
+        doubled(self.first, doublings, self.cap).mul_f64(share)
     }
+}
+
+/// The pause `first`, doubled so many times, up to `cap`.
+pub fn doubled(first: Duration, times: u32, cap: Duration) -> Duration {
+    first.saturating_mul(2_u32.saturating_pow(times)).min(cap)
 }
 
 #[cfg(test)]
