@@ -21,7 +21,7 @@ mod x509;
 pub use self::certificate::is_encrypted_key;
 pub use self::client_name::client_name;
 pub use self::connection_limit::{ConnectionLimit, ConnectionLimitError, ConnectionPermit};
-pub use self::secret::{Secret, SecretError, read_secret};
+pub use self::secret::{Secret, SecretError, load_secret, read_secret};
 pub use self::store::{Store, store_kind};
 pub use self::tls::{CertificateCallback, TlsClient, TlsServer, UnusablePart, client_files};
 pub use self::tls_error::TlsError;

@@ -67,6 +67,8 @@ pub enum SecretError {
         /// Its name.
         name: String,
     },
+    #[error("the secret was not read")]
+    Interrupted(#[from] tokio::task::JoinError),
 }
 
 /// Reads the secret at `source`, without a file's trailing line break. Uses blocking file I/O.
@@ -88,6 +90,12 @@ pub fn read_secret(source: &SecretSource) -> Result<Secret, SecretError> {
         },
         SecretSource::File(path) => read_secret_file(path),
     }
+}
+
+/// Like [`read_secret`], without blocking the runtime.
+pub async fn load_secret(source: &SecretSource) -> Result<Secret, SecretError> {
+    let source = source.clone();
+    tokio::task::spawn_blocking(move || read_secret(&source)).await?
 }
 
 fn read_secret_file(path: &Path) -> Result<Secret, SecretError> {

@@ -59,7 +59,7 @@ impl TlsClient {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let config = self.config.current().await.map_err(TlsError::Files)?;
+        let config = self.config().await?;
         let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Host {
             host: host.to_owned(),
         })?;
@@ -68,6 +68,11 @@ impl TlsClient {
             .connect(name, stream)
             .await
             .map_err(|error| TlsError::of(error, self.shows_certificate))
+    }
+
+    /// The configuration with the current certificates, for a library that connects by itself.
+    pub async fn config(&self) -> Result<Arc<ClientConfig>, TlsError> {
+        self.config.current().await.map_err(TlsError::Files)
     }
 
     /// Returns why the certificate files cannot be used, if they cannot. Uses blocking file I/O.
@@ -83,11 +88,14 @@ impl TlsClient {
         subject(identity.cert.first()?)
     }
 
-    /// Explains an error on one of our TLS streams after the handshake. `None` if TLS did not cause
-    /// it. With TLS 1.3, a server rejects our certificate only after the handshake.
-    pub fn later(&self, error: &io::Error) -> Option<TlsError> {
-        let inner = error.get_ref()?.downcast_ref()?;
-        Some(TlsError::from_rustls(inner, self.shows_certificate))
+    /// Explains an error on a stream with our configuration. `None` if TLS did not cause it. With
+    /// TLS 1.3, a server rejects our certificate only after the handshake.
+    pub fn explain(&self, error: &io::Error) -> Option<TlsError> {
+        let inner = error.get_ref()?;
+        match inner.downcast_ref() {
+            Some(cause) => Some(TlsError::from_rustls(cause, self.shows_certificate)),
+            None => self.explain(inner.downcast_ref()?),
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use truemirror_config::{Location, SecretSource};
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::failback::follower::{APPLIED_GENERATION_HEADER, SiteAnswer};
-use truemirror_kafka::network::http::{HttpClient, HttpError};
+use truemirror_kafka::network::http::{HttpClient, HttpError, Proxied};
 use truemirror_readiness::active::ActiveReport;
 use truemirror_security::{SecretError, TlsError, read_secret};
 use zeroize::Zeroizing;
@@ -69,7 +69,7 @@ impl Sites {
 
         let ca_file = args.ca_file.clone().map(Location::File);
         Ok(Self {
-            client: HttpClient::new(ca_file, "--ca-file", REQUEST_TIMEOUT),
+            client: HttpClient::new(ca_file, "--ca-file", REQUEST_TIMEOUT, Proxied::Nothing),
             endpoints,
             readable: None,
         })

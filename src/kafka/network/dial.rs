@@ -184,7 +184,7 @@ impl Secured {
     /// that request. It is then reported instead of the lost connection.
     fn setup_error(&self, address: &Address, source: RequestError) -> ConnectError {
         if let Some(LostReason::Io(error)) = source.lost_reason()
-            && let Some(source) = self.tls.as_ref().and_then(|tls| tls.later(error))
+            && let Some(source) = self.tls.as_ref().and_then(|tls| tls.explain(error))
         {
             return ConnectError::Tls {
                 address: address.clone(),

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::StatusCode;
+use reqwest::StatusCode;
 use truemirror_domain::address::Address;
 use truemirror_domain::types::BrokerId;
 use truemirror_security::{SecretError, TlsError};
@@ -15,6 +15,8 @@ use truemirror_wire::bounded::{DecodeError, EncodeError};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::frame::FrameLengthError;
 use truemirror_wire::sasl::{Mechanism, ScramError};
+
+use super::http::HttpError;
 
 /// Why a connection has ended.
 #[derive(Debug, thiserror::Error)]
@@ -455,32 +457,9 @@ pub enum TokenError {
     /// The client secret cannot be read.
     #[error("the client secret is missing")]
     Secret(#[from] SecretError),
-    /// The URL is not valid, or names no host.
-    #[error("{url:?} is not a token endpoint URL")]
-    Url {
-        /// The URL.
-        url: String,
-    },
-    /// The endpoint cannot be reached.
-    #[error("the token endpoint cannot be reached")]
-    Connect(#[from] ConnectError),
-    /// The TLS handshake failed.
-    #[error("no TLS connection to the token endpoint {endpoint}")]
-    Tls {
-        /// Host and port.
-        endpoint: String,
-        /// The cause.
-        #[source]
-        source: TlsError,
-    },
     /// The endpoint did not respond to the HTTP request.
-    #[error("the token endpoint {endpoint} is not responding: {words}")]
-    Http {
-        /// Host and port.
-        endpoint: String,
-        /// The error message.
-        words: String,
-    },
+    #[error("the request for a token failed")]
+    Http(#[from] HttpError),
     /// The endpoint rejected the request.
     #[error("the token endpoint {endpoint} rejected the request with {status}{words}")]
     Refused {

@@ -1,50 +1,68 @@
-//! A minimal HTTP/1.1 client, used for example to request tokens and cloud credentials. It opens a
-//! new connection for each request, follows no redirects and uses no proxy.
+//! Sends HTTP requests with reqwest, for tokens, cloud credentials and `follow`. It adds our TLS
+//! configuration and its explanations, and decides which requests may pass through a proxy.
 
+use std::error::Error;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Bytes;
-use hyper::header::{HOST, HeaderValue};
-use hyper::http::uri::{Authority, PathAndQuery};
-use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
-use tokio::time::timeout;
+use reqwest::header::HeaderMap;
+use reqwest::{Client, Method, StatusCode, Url, redirect, retry};
+use rustls::{ClientConfig, RootCertStore};
 use truemirror_config::{ClientTls, Location};
-use truemirror_domain::error_chain::chain;
+use truemirror_host::boxed;
 use truemirror_security::{TlsClient, TlsError};
 use zeroize::Zeroizing;
 
 use super::endpoint_guard::are_real_endpoints_allowed;
-use crate::network::connect::{
-    Address, BoxStream, Closing, Connect as _, ConnectError, TcpConnector,
-};
 
 /// The largest response that is accepted.
 const LARGEST_RESPONSE_BYTES: usize = 64 * 1024;
 
+/// `endpoint` is a host and a port. No error quotes a header, a body or a query, which can hold
+/// secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     #[error("{url:?} is not an HTTP or HTTPS URL")]
     Url { url: String },
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
     #[error("no TLS connection to {endpoint}")]
-    Tls {
+    Tls { endpoint: String, source: TlsError },
+    #[error("{endpoint} is not responding")]
+    Unresponsive {
         endpoint: String,
-        #[source]
-        source: TlsError,
+        source: reqwest::Error,
     },
-    #[error("{endpoint} is not responding: {words}")]
-    Unresponsive { endpoint: String, words: String },
+    #[error("the response of {endpoint} has more than {LARGEST_RESPONSE_BYTES} bytes")]
+    TooLarge { endpoint: String },
 }
 
-/// Makes a new connection for each request.
+/// The requests that use the proxy in `HTTPS_PROXY`, `HTTP_PROXY` or `ALL_PROXY`, unless `NO_PROXY`
+/// names their host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proxied {
+    All,
+    /// For a cloud, whose only endpoints without TLS are its metadata services. These give their
+    /// credentials to whichever host asks, so a proxy would get its own.
+    OnlyHttps,
+    Nothing,
+}
+
+impl Proxied {
+    fn includes(self, url: &Url) -> bool {
+        match self {
+            Self::All => !is_local(url),
+            Self::OnlyHttps => url.scheme() == "https" && !is_local(url),
+            Self::Nothing => false,
+        }
+    }
+}
+
+/// Makes a new connection for each request, and follows no redirect.
 #[derive(Debug)]
 pub struct HttpClient {
     tls: TlsClient,
     timeout: Duration,
+    proxied: Proxied,
 }
 
 /// A whole response.
@@ -59,7 +77,12 @@ pub struct HttpResponse {
 impl HttpClient {
     /// A client that trusts the CAs in `ca_file`, or else those of the system. `whose` names its
     /// connections in the log. `timeout` is the time limit of a request.
-    pub fn new(ca_file: Option<Location>, whose: &str, timeout: Duration) -> Self {
+    pub fn new(
+        ca_file: Option<Location>,
+        whose: &str,
+        timeout: Duration,
+        proxied: Proxied,
+    ) -> Self {
         let tls = ClientTls {
             ca_file,
             identity: None,
@@ -69,6 +92,7 @@ impl HttpClient {
         Self {
             tls: TlsClient::new(whose, &tls, Arc::new(|_| {})),
             timeout,
+            proxied,
         }
     }
 
@@ -80,8 +104,8 @@ impl HttpClient {
         self.send(Method::GET, url, headers, "").await
     }
 
-    /// Returns the response, whatever its status is. An error quotes no header, body or query: they
-    /// can hold secrets.
+    /// Returns the response, whatever its status is.
+    #[boxed]
     pub(super) async fn send(
         &self,
         method: Method,
@@ -89,121 +113,117 @@ impl HttpClient {
         headers: &[(&str, &str)],
         body: &str,
     ) -> Result<HttpResponse, HttpError> {
-        let uri = parse_url(url)?;
-        let is_secure = uri.scheme_str() == Some("https");
-        let address = Address {
-            host: host_of(&uri).into(),
-            port: uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 }),
-        };
-        if !are_real_endpoints_allowed() && &*address.host != "127.0.0.1" {
-            let url = address.to_string();
-            return Err(HttpError::Url { url });
+        let url = parse_url(url)?;
+        let endpoint = endpoint_of(&url);
+        if !are_real_endpoints_allowed() && url.host_str() != Some("127.0.0.1") {
+            return Err(HttpError::Url { url: endpoint });
         }
 
-        let endpoint = address.to_string();
-        let request = build_request(method, &uri, headers, body);
-        let request = request.map_err(|error| failed(&endpoint, &error))?;
-        let response = timeout(self.timeout, self.exchange(&address, is_secure, request)).await;
-        response.unwrap_or_else(|_| {
-            let words = format!("nothing within {:?}", self.timeout);
-            Err(HttpError::Unresponsive { endpoint, words })
-        })
-    }
+        let mut request = self.client_for(&url).await?.request(method, url);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let failed = |error| self.explain(endpoint.clone(), error);
+        let mut response = request.body(body.to_owned()).send().await.map_err(failed)?;
 
-    async fn exchange(
-        &self,
-        address: &Address,
-        is_secure: bool,
-        request: Request<Full<Bytes>>,
-    ) -> Result<HttpResponse, HttpError> {
-        let endpoint = address.to_string();
-        let tcp = TcpConnector::new(self.timeout, None)
-            .connect(address, Closing::Graceful)
-            .await?;
-        let stream: BoxStream = if is_secure {
-            let tls = self.tls.connect(&address.host, tcp).await;
-            Box::new(tls.map_err(|source| HttpError::Tls {
-                endpoint: endpoint.clone(),
-                source,
-            })?)
-        } else {
-            tcp
-        };
-
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| failed(&endpoint, &error))?;
-        let exchange = async {
-            let response = sender
-                .send_request(request)
-                .await
-                .map_err(|error| failed(&endpoint, &error))?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, LARGEST_RESPONSE_BYTES)
-                .collect()
-                .await
-                .map_err(|error| failed(&endpoint, &*error))?;
-            Ok(HttpResponse {
-                endpoint: endpoint.clone(),
-                status: head.status,
-                headers: head.headers,
-                body: Zeroizing::new(body.to_bytes().to_vec()),
-            })
-        };
-
-        // This future drives the connection. The endpoint may close the connection before the whole
-        // response has been read, so a normal close is not an error.
-        let driven = async {
-            match connection.await {
-                Ok(()) => std::future::pending().await,
-                Err(error) => error,
+        let mut body = Zeroizing::new(Vec::new());
+        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+            body.extend_from_slice(&chunk);
+            if body.len() > LARGEST_RESPONSE_BYTES {
+                return Err(HttpError::TooLarge { endpoint });
             }
+        }
+        Ok(HttpResponse {
+            endpoint,
+            status: response.status(),
+            headers: response.headers().clone(),
+            body,
+        })
+    }
+
+    /// Each request gets its own client, so that it uses the current CAs.
+    async fn client_for(&self, url: &Url) -> Result<Client, HttpError> {
+        let tls = if url.scheme() == "https" {
+            let config = self.tls.config().await.map_err(|source| HttpError::Tls {
+                endpoint: endpoint_of(url),
+                source,
+            });
+            ClientConfig::clone(&*config?)
+        } else {
+            // A plain request must also work on a host without CAs.
+            let config = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
+            config.with_no_client_auth()
         };
 
-        tokio::select! {
-            biased;
-            result = exchange => result,
-            error = driven => Err(failed(&endpoint, &error)),
+        let mut client = Client::builder()
+            .tls_backend_preconfigured(tls)
+            .redirect(redirect::Policy::none())
+            .retry(retry::never())
+            .timeout(self.timeout);
+        if !self.proxied.includes(url) {
+            client = client.no_proxy();
+        }
+        let client = client.build();
+        client.map_err(|error| self.explain(endpoint_of(url), error))
+    }
+
+    fn explain(&self, endpoint: String, error: reqwest::Error) -> HttpError {
+        let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+        match causes.find_map(|cause| self.tls.explain(cause.downcast_ref()?)) {
+            Some(source) => HttpError::Tls { endpoint, source },
+            None => HttpError::Unresponsive {
+                endpoint,
+                source: error.without_url(),
+            },
         }
     }
 }
 
-/// Parses a URL with a host and the scheme http or https.
-pub fn parse_url(url: &str) -> Result<Uri, HttpError> {
-    let uri = url.parse::<Uri>().ok();
-    uri.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some())
+/// Parses a URL with the scheme http or https.
+pub fn parse_url(text: &str) -> Result<Url, HttpError> {
+    let url = Url::parse(text).ok();
+    url.filter(|url| matches!(url.scheme(), "http" | "https"))
         .ok_or_else(|| HttpError::Url {
-            url: url.split('?').next().unwrap_or_default().to_owned(),
+            url: text.split('?').next().unwrap_or_default().to_owned(),
         })
 }
 
-/// The host of a URL, without the brackets of an IPv6 address.
-pub(super) fn host_of(uri: &Uri) -> &str {
-    uri.host().unwrap_or_default().trim_matches(['[', ']'])
+pub(super) fn endpoint_of(url: &Url) -> String {
+    let port = url.port_or_known_default().unwrap_or_default();
+    format!("{}:{port}", url.host_str().unwrap_or_default())
 }
 
-fn build_request(
-    method: Method,
-    uri: &Uri,
-    headers: &[(&str, &str)],
-    body: &str,
-) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
-    let mut request = Request::builder()
-        .method(method)
-        .uri(uri.path_and_query().map_or("/", PathAndQuery::as_str))
-        .header(HOST, uri.authority().map_or("", Authority::as_str));
-    for (name, value) in headers {
-        let mut value = HeaderValue::from_str(value)?;
-        value.set_sensitive(true);
-        request = request.header(*name, value);
+/// True for loopback and for metadata services, where a proxy would reach its own instead of ours.
+fn is_local(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    match host.parse() {
+        Ok(IpAddr::V4(address)) => address.is_loopback() || address.is_link_local(),
+        Ok(IpAddr::V6(address)) => address.is_loopback() || host.starts_with("fd00:ec2:"),
+        Err(_) => matches!(host, "localhost" | "metadata.google.internal"),
     }
-    request.body(Full::new(Bytes::copy_from_slice(body.as_bytes())))
 }
 
-/// The error for an endpoint that gave no response.
-pub(super) fn failed(endpoint: &str, error: &(dyn std::error::Error + 'static)) -> HttpError {
-    HttpError::Unresponsive {
-        endpoint: endpoint.to_owned(),
-        words: chain(error).to_string(),
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_proxy_gets_a_request_for_loopback_or_a_metadata_service() {
+        let includes = |proxied: Proxied, url| proxied.includes(&parse_url(url).unwrap());
+
+        for url in [
+            "http://127.0.0.2:80",
+            "https://[::1]",
+            "http://LOCALHOST",
+            "http://169.254.170.2/credentials",
+            "http://[fd00:ec2::254]",
+            "http://metadata.google.internal",
+        ] {
+            assert!(!includes(Proxied::All, url), "{url}");
+        }
+        assert!(includes(Proxied::All, "http://idp.example"));
+        assert!(includes(Proxied::OnlyHttps, "https://sts.example"));
+        assert!(!includes(Proxied::OnlyHttps, "http://metadata.example"));
+        assert!(!includes(Proxied::Nothing, "https://west.example"));
     }
 }

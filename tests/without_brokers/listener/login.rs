@@ -824,6 +824,94 @@ async fn a_wrong_client_secret_is_sent_to_the_token_endpoint_only_once() {
 }
 
 #[tokio::test]
+async fn a_request_for_a_token_uses_the_proxy_unless_it_is_for_loopback() {
+    let directory = tempfile::tempdir().unwrap();
+    let secret = secret_file(directory.path(), PASSWORD);
+    let (endpoint, proxy) = tokio::join!(TokenEndpoint::start(60), TokenEndpoint::start(60));
+    // This address is not loopback, but even a request without the proxy stays on this host.
+    let distant = endpoint.url.replace("127.0.0.1", "0.0.0.0");
+
+    for (url, no_proxy, asked) in [
+        (&distant, "", &proxy),
+        (&distant, "0.0.0.0", &endpoint),
+        (&endpoint.url, "", &endpoint),
+    ] {
+        let (address, _broker) = fake_broker(Vec::new(), Duration::ZERO).await;
+        let file = directory.path().join("login.toml");
+        let login = format!(
+            "protocol = 'SASL_PLAINTEXT'\nsasl_mechanism = 'OAUTHBEARER'\noauth_token_url = '{url}'\n\
+             oauth_client_id = 'mirror'\noauth_client_secret_file = {secret:?}"
+        );
+        std::fs::write(&file, login).unwrap();
+
+        let before = asked.given();
+        let output = tokio::process::Command::new(env!("CARGO_BIN_EXE_truemirror"))
+            .args(["list", "--server", &address.to_string(), "--command-config"])
+            .arg(&file)
+            .env_clear()
+            .env("http_proxy", &proxy.url)
+            .env("no_proxy", no_proxy)
+            .output();
+        let output = timeout(HANG, output).await.unwrap().unwrap();
+        assert_eq!(asked.given(), before + 1, "{url}: {output:?}");
+    }
+    assert_eq!((proxy.given(), endpoint.given()), (1, 2));
+}
+
+#[tokio::test]
+async fn the_certificate_of_a_token_endpoint_is_checked_against_its_ca_file() {
+    let (test_ca, foreign) = (TestCa::new("ours"), TestCa::new("foreign"));
+    let identity = test_ca.issue("endpoint", &["127.0.0.1"]);
+    let tls = ServerTls {
+        identity: Ours {
+            cert_file: identity.cert_file.into(),
+            key_file: identity.key_file.into(),
+            key_password: None,
+        },
+        client_ca_file: None,
+    };
+    let tls = TlsServer::new("endpoint", &tls, Arc::new(|_| {})).unwrap();
+
+    let endpoint = TokenEndpoint::start(60).await;
+    let plain = endpoint.url.split('/').nth(2).unwrap().to_owned();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}/token", listener.local_addr().unwrap());
+    let mut tasks = JoinSet::new();
+    tasks.spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            if let Ok(mut stream) = tls.accept(stream).await {
+                let mut plain = TcpStream::connect(&plain).await.unwrap();
+                let _ended = tokio::io::copy_bidirectional(&mut stream, &mut plain).await;
+            }
+        }
+    });
+
+    let directory = tempfile::tempdir().unwrap();
+    let secret = secret_file(directory.path(), PASSWORD);
+    let connect_trusting = async |trusted: &TestCa| {
+        let (address, _broker) = fake_broker(Vec::new(), Duration::ZERO).await;
+        let client = OauthClient {
+            token_url: url.clone(),
+            client_id: "mirror".to_owned(),
+            client_secret: SecretSource::File(secret.clone()),
+            scope: None,
+            audience: None,
+            ca_file: Some(trusted.ca_file().into()),
+        };
+        let security = with_token(TokenOrigin::Endpoint(client), &[]);
+        let secured = Secured::for_command(&security, "broker", HANG);
+        connect_to(address, &secured).await.map(drop)
+    };
+
+    connect_trusting(&test_ca).await.unwrap();
+    let error = connect_trusting(&foreign).await.unwrap_err();
+    let said = truemirror_domain::error_chain::chain(&error).to_string();
+    assert!(said.contains("no TLS connection to 127.0.0.1:"), "{said}");
+    assert!(said.contains("its certificate"), "{said}");
+    assert_eq!(endpoint.given(), 1);
+}
+
+#[tokio::test]
 async fn token_renewal_is_retried_while_the_sasl_session_lasts() {
     let endpoint = TokenEndpoint::start(1).await;
     // A renewal begins after half of the session at the earliest, and is retried every 0.8 s.

@@ -1,38 +1,13 @@
 //! Shared helpers for HTTP requests to endpoints that issue tokens or credentials: form encoding,
 //! and the conversion of HTTP failures into `TokenError`.
 
-use std::time::Duration;
-
-use truemirror_config::Location;
 use zeroize::Zeroizing;
 
 use crate::network::errors::TokenError;
-use crate::network::http::HttpError;
-pub(super) use crate::network::http::{HttpClient, HttpResponse, parse_url};
+use crate::network::http::HttpResponse;
 
 /// The header of a request whose body is a [`form`].
 pub(super) const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded");
-
-/// A client for a token endpoint. `whose` is the log's name for the connections that need the
-/// tokens.
-pub(super) fn token_client(
-    ca_file: Option<Location>,
-    whose: &str,
-    timeout: Duration,
-) -> HttpClient {
-    HttpClient::new(ca_file, &format!("the token endpoint of {whose}"), timeout)
-}
-
-impl From<HttpError> for TokenError {
-    fn from(error: HttpError) -> Self {
-        match error {
-            HttpError::Url { url } => Self::Url { url },
-            HttpError::Connect(error) => Self::Connect(error),
-            HttpError::Tls { endpoint, source } => Self::Tls { endpoint, source },
-            HttpError::Unresponsive { endpoint, words } => Self::Http { endpoint, words },
-        }
-    }
-}
 
 impl HttpResponse {
     /// The body as text. Empty if it is not UTF-8.
@@ -85,8 +60,8 @@ mod tests {
 
     #[test]
     fn an_invalid_url_is_quoted_without_its_query() {
-        let error = TokenError::from(parse_url("ftp://idp/token?secret=1").unwrap_err());
-        let wanted = "\"ftp://idp/token\" is not a token endpoint URL";
+        let error = crate::network::http::parse_url("ftp://idp/token?secret=1").unwrap_err();
+        let wanted = "\"ftp://idp/token\" is not an HTTP or HTTPS URL";
         assert_eq!(error.to_string(), wanted);
     }
 }

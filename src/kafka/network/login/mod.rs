@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 use truemirror_config::{self as config, KerberosLogin, Oauth, Sasl, SecretSource, TokenOrigin};
 use truemirror_domain::error_chain::chain;
-use truemirror_security::{Secret, read_secret};
+use truemirror_security::{Secret, load_secret};
 use truemirror_wire::api::sasl::{
     AuthBytes, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
 };
@@ -134,10 +134,8 @@ impl SecretLogin {
         match &self.secrets {
             Secrets::Token(tokens) => tokens.token(broker).await.map_err(LoginError::Token),
             Secrets::Stored(source) => {
-                let source = source.clone();
-                let read = tokio::task::spawn_blocking(move || read_secret(&source)).await;
-                read.map_err(invalid_message)?
-                    .map_err(|error| LoginError::Secret(Arc::new(error)))
+                let read = load_secret(source).await;
+                read.map_err(|error| LoginError::Secret(Arc::new(error)))
             }
         }
     }

@@ -8,21 +8,21 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use hyper::Method;
+use reqwest::Method;
 use tokio::time::{Instant, timeout};
 use truemirror_config::{CloudProvider, OauthClient, SecretSource};
 use truemirror_host::random::random;
 use truemirror_host::wall_clock;
-use truemirror_security::{Secret, read_secret};
+use truemirror_security::{Secret, load_secret};
 use zeroize::Zeroizing;
 
 use super::cloud::Cloud;
-use super::http::{FORM, HttpClient, encoded, form, parse_url, token_client};
+use super::http::{FORM, encoded, form};
 use super::refusals::PAUSES;
 use super::token_command;
 use super::token_response::read_token;
 use crate::network::errors::TokenError;
-use crate::network::http::{failed, host_of};
+use crate::network::http::{HttpClient, Proxied, endpoint_of, parse_url};
 
 /// The pause after an endpoint did not respond, or was temporarily unable to issue a token.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
@@ -82,10 +82,11 @@ impl TokenSource {
 
     /// Gets tokens from an endpoint. `timeout` is the time limit for one token.
     pub(super) fn endpoint(client: &OauthClient, whose: &str, timeout: Duration) -> Self {
+        let whose = format!("the token endpoint of {whose}");
         let endpoint = Endpoint {
             client: client.clone(),
             sends_raw: matches!(client.client_secret, SecretSource::Property(_)).into(),
-            http: token_client(client.ca_file.clone(), whose, timeout),
+            http: HttpClient::new(client.ca_file.clone(), &whose, timeout, Proxied::All),
         };
         Self::new(TokenSupplier::Endpoint(Box::new(endpoint)), timeout)
     }
@@ -113,7 +114,9 @@ impl TokenSource {
         }
 
         let secret = match &self.origin {
-            TokenSupplier::Endpoint(endpoint) => endpoint.client_secret().await?,
+            TokenSupplier::Endpoint(endpoint) => load_secret(&endpoint.client.client_secret)
+                .await
+                .map_err(TokenError::from)?,
             TokenSupplier::Command(_) | TokenSupplier::Cloud(_) => String::new().into(),
         };
 
@@ -163,8 +166,9 @@ impl TokenSource {
     pub(super) fn describe_origin(&self) -> String {
         match &self.origin {
             TokenSupplier::Endpoint(endpoint) => {
-                let url = parse_url(&endpoint.client.token_url).unwrap_or_default();
-                format!("the token endpoint {}", host_of(&url))
+                let url = parse_url(&endpoint.client.token_url);
+                let endpoint = url.map(|url| endpoint_of(&url)).unwrap_or_default();
+                format!("the token endpoint {endpoint}")
             }
             TokenSupplier::Command(command) => {
                 format!("the command {}", command.first().map_or("", String::as_str))
@@ -214,13 +218,6 @@ impl TokenSource {
 }
 
 impl Endpoint {
-    async fn client_secret(&self) -> Result<Secret, TokenError> {
-        let source = self.client.client_secret.clone();
-        let read = tokio::task::spawn_blocking(move || read_secret(&source)).await;
-        let read = read.map_err(|error| failed(&self.client.token_url, &error))?;
-        Ok(read?)
-    }
-
     /// RFC 6749 requires the client ID and secret to be URL-encoded, but Kafka's Java client sends
     /// them raw, and endpoints follow either. So after a rejection the other form is tried. If it
     /// succeeds, it is tried first from then on.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::Deserialize;
 use truemirror_security::Secret;
 
-use super::http::HttpResponse;
 use crate::network::errors::TokenError;
+use crate::network::http::HttpResponse;
 use crate::record_format::printable;
 
 /// The maximum number of characters to show of the endpoint's error code.
@@ -64,7 +64,7 @@ pub(super) fn read_token(response: &HttpResponse) -> Result<(Secret, Duration), 
 
 #[cfg(test)]
 mod tests {
-    use hyper::StatusCode;
+    use reqwest::StatusCode;
 
     use super::*;
 
@@ -72,7 +72,7 @@ mod tests {
     fn a_token_response_yields_a_token_with_its_lifetime_or_an_error() {
         let read = |status: u16, body: &str| {
             let response = HttpResponse {
-                headers: hyper::HeaderMap::new(),
+                headers: reqwest::header::HeaderMap::new(),
                 endpoint: "idp:443".to_owned(),
                 status: StatusCode::from_u16(status).unwrap(),
                 body: body.as_bytes().to_vec().into(),

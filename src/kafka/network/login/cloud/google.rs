@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use hyper::Method;
+use reqwest::Method;
 use ring::rand::SystemRandom;
 use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -19,7 +19,8 @@ use zeroize::Zeroizing;
 
 use super::environment::{Environment, existing, read_file};
 use crate::network::errors::TokenError;
-use crate::network::login::http::{FORM, HttpClient, HttpResponse, form};
+use crate::network::http::{HttpClient, HttpResponse};
+use crate::network::login::http::{FORM, form};
 use crate::network::login::token_response::read_token;
 use crate::record_format::printable;
 
@@ -211,13 +212,13 @@ async fn from_metadata_server(
     let headers = [("metadata-flavor", "Google")];
 
     let url = format!("{account}/token");
-    let response = http.send(Method::GET, &url, &headers, "").await?;
+    let response = http.get(&url, &headers).await?;
     let (token, lifetime) = read_token(&response)?;
 
     let mut principal = None;
     if environment.get(PRINCIPAL).is_none() {
         let url = format!("{account}/email");
-        let response = http.send(Method::GET, &url, &headers, "").await?;
+        let response = http.get(&url, &headers).await?;
         principal = Some(response.accepted()?.text().to_owned());
     }
     Ok(Access {

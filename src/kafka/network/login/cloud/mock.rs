@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use truemirror_security::Secret;
 
 use super::environment::{Endpoints, Environment};
-use crate::network::login::http::HttpClient;
+use crate::network::http::{HttpClient, Proxied};
 
 /// The address of a broker of Amazon MSK. It is only read for its region.
 pub(super) const BROKER: &str = "b-1.orders.abc123.c2.kafka.eu-west-1.amazonaws.com:9098";
@@ -22,7 +22,7 @@ pub(super) fn now() -> SystemTime {
 }
 
 pub(in crate::network::login) fn http() -> HttpClient {
-    HttpClient::new(None, "tests", Duration::from_secs(300))
+    HttpClient::new(None, "tests", Duration::from_secs(300), Proxied::OnlyHttps)
 }
 
 /// An environment with only these variables, in which each endpoint is a path below `url`.

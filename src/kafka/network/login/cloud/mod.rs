@@ -15,8 +15,8 @@ use truemirror_config::CloudProvider;
 use truemirror_security::Secret;
 
 use self::environment::Environment;
-use super::http::{HttpClient, token_client};
 use crate::network::errors::TokenError;
+use crate::network::http::{HttpClient, Proxied};
 
 /// Makes tokens for the brokers of one cluster.
 pub(super) struct Cloud {
@@ -29,12 +29,18 @@ impl Cloud {
     /// Reads no file and sends no request before the first token. `timeout` is the caller's time
     /// limit for one token.
     pub(super) fn new(provider: &CloudProvider, whose: &str, timeout: Duration) -> Self {
+        let whose = format!("the cloud of {whose}");
         Self {
             provider: provider.clone(),
             environment: Environment::from_process_env(),
             // A request times out before the caller does, so that the error names the unresponsive
             // endpoint.
-            http: Arc::new(token_client(None, whose, timeout / 2)),
+            http: Arc::new(HttpClient::new(
+                None,
+                &whose,
+                timeout / 2,
+                Proxied::OnlyHttps,
+            )),
         }
     }
 
@@ -70,6 +76,6 @@ mod tests {
         assert_eq!(cloud.environment, Environment::default());
         let error = cloud.token(mock::BROKER, mock::now()).await.unwrap_err();
         let error = chain(&error).to_string();
-        assert!(error.ends_with("is not a token endpoint URL"), "{error}");
+        assert!(error.ends_with("is not an HTTP or HTTPS URL"), "{error}");
     }
 }

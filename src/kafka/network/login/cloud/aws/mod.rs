@@ -21,7 +21,7 @@ use self::chain::Chain;
 use self::signer::{LIFETIME, msk_token};
 use super::environment::Environment;
 use crate::network::errors::TokenError;
-use crate::network::login::http::HttpClient;
+use crate::network::http::HttpClient;
 
 const AGENT: &str = concat!("truemirror/", env!("CARGO_PKG_VERSION"));
 

@@ -85,7 +85,7 @@ async fn a_test_cannot_reach_the_metadata_service() {
             "http://metadata.invalid",
         )];
         let error = sign(&mock, ",", &unset).await;
-        assert!(error.ends_with("is not a token endpoint URL"), "{error}");
+        assert!(error.ends_with("is not an HTTP or HTTPS URL"), "{error}");
         return;
     };
 

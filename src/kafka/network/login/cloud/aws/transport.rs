@@ -11,7 +11,7 @@ use aws_smithy_runtime_api::client::orchestrator::{HttpRequest, HttpResponse};
 use aws_smithy_runtime_api::client::result::ConnectorError;
 
 use crate::network::errors::TokenError;
-use crate::network::login::http::HttpClient;
+use crate::network::http::HttpClient;
 use crate::record_format::printable;
 
 /// The maximum number of characters to show of an error of the Security Token Service.
