@@ -52,6 +52,7 @@ class Site:
         lines = f"{BROKER_LINES}default.replication.factor={options.brokers}\n"
         self.cluster = Cluster(name, options.brokers, kafka, directory, lines, links=links, heap=f"{options.heap}g", sasl=True)
         self.config, self.log = directory / f"{name}.toml", directory / f"{name}.log"
+        self.listener_port, self.http_port = free_ports(2)
         self.process: subprocess.Popen[bytes] | None = None
 
     def admin(self) -> Client:
@@ -90,7 +91,6 @@ class SecuredPair:
 
     def configure(self, site: Site, is_distant: bool) -> None:
         east, west = (other.link.port if is_distant and other is not site else other.cluster.sasl_ports[0] for other in self.sites)
-        listener_port, http_port = free_ports(2)
         site.config.write_text(f"""
 [destination]
 name = "west"
@@ -108,8 +108,8 @@ acls.include = ["TOPIC", "GROUP", "TRANSACTIONAL_ID"]
 policy.fence_standby = true
 
 [site.{site.name}]
-listener.bind = "127.0.0.1:{listener_port}"
-http.bind = "127.0.0.1:{http_port}"
+listener.bind = "127.0.0.1:{site.listener_port}"
+http.bind = "127.0.0.1:{site.http_port}"
 """)
 
     def run(self, program: Path) -> None:
