@@ -2,7 +2,7 @@
 //! (metrics, health checks, the JSON API or the status page). Connections are handled by the
 //! caller.
 
-use std::io::Write;
+use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,6 +27,7 @@ use super::shared_report::SharedReport;
 use super::sources::{Readiness, Sources};
 use super::{page, peers, status_json};
 
+const JSON: &str = "application/json";
 const METRICS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 /// Each path with its description for `/`.
@@ -109,32 +110,37 @@ impl Endpoint {
             }
             "/livez" => text(StatusCode::OK, "ok\n"),
             "/readyz" => readyz(&(self.sources.readiness)()),
-            "/metrics" => self.metrics().await,
+            "/metrics" => self.metrics(headers).await,
             "/api/v1/status" => self.status(headers).await,
             "/api/v1/peers" => {
                 let responses = (self.sources.peers)().await;
-                self.json(headers, move || peers::encode(&responses)).await
+                self.large(JSON, headers, move |body| peers::write(&responses, body))
+                    .await
             }
             "/api/v1/readiness" => {
                 let json = self.verdicts.read(&self.sources.verdicts, headers).await;
-                self.json(headers, move || Ok(json.into())).await
+                self.large(JSON, headers, move |body| body.write_all(json.as_ref()))
+                    .await
             }
             "/api/v1/applications" => {
                 let json = self
                     .applications
                     .read(&self.sources.applications, headers)
                     .await;
-                self.json(headers, move || Ok(json.into())).await
+                self.large(JSON, headers, move |body| body.write_all(json.as_ref()))
+                    .await
             }
             "/api/v1/overview" => {
                 let json = (self.sources.overview)().await;
-                respond(StatusCode::OK, "application/json", json.into())
+                respond(StatusCode::OK, JSON, json.into())
             }
             "/api/v1/active" => self.active(uri.query(), headers).await,
             "/api/v1/history" => {
                 let history = Arc::clone(&self.history);
-                self.json(headers, move || history.encode(Instant::now()))
-                    .await
+                self.large(JSON, headers, move |body| {
+                    history.write(Instant::now(), body)
+                })
+                .await
             }
             _ => not_found(),
         }
@@ -161,14 +167,14 @@ impl Endpoint {
         };
 
         let json = (self.sources.active)(Poll { topic, applied }).await;
-        respond(StatusCode::OK, "application/json", json.into())
+        respond(StatusCode::OK, JSON, json.into())
     }
 
-    async fn metrics(&self) -> Response<Full<Bytes>> {
+    async fn metrics(&self, headers: &HeaderMap) -> Response<Full<Bytes>> {
         let sources = self.sources.clone();
-        self.off_thread(METRICS_TEXT, move || {
+        self.large(METRICS_TEXT, headers, move |body| {
             (sources.refresh)();
-            Ok(sources.metrics.text()?.into_bytes())
+            sources.metrics.write(body)
         })
         .await
     }
@@ -176,54 +182,49 @@ impl Endpoint {
     async fn status(&self, headers: &HeaderMap) -> Response<Full<Bytes>> {
         let sources = self.sources.clone();
         let state_error = sources.state_error.borrow().clone();
-
-        let encode = move || status_json::encode(&(sources.status)(), state_error.as_deref());
-        self.json(headers, encode).await
+        self.large(JSON, headers, move |body| {
+            status_json::write(&(sources.status)(), state_error.as_deref(), body)
+        })
+        .await
     }
 
-    /// Responds with JSON. Compresses it for clients that accept gzip,
-    /// as browsers do, because the JSON of 5,000 partitions takes megabytes.
-    async fn json<F>(&self, headers: &HeaderMap, work: F) -> Response<Full<Bytes>>
-    where
-        F: FnOnce() -> Result<Vec<u8>, serde_json::Error> + Send + 'static,
-    {
+    /// Builds a response that can take megabytes, on a thread of its own. If the client accepts
+    /// gzip, as browsers and Prometheus do, only the compressed body is ever in memory.
+    async fn large(
+        &self,
+        content_type: &'static str,
+        headers: &HeaderMap,
+        write: impl FnOnce(&mut BufWriter<&mut dyn Write>) -> io::Result<()> + Send + 'static,
+    ) -> Response<Full<Bytes>> {
         let is_gzip = accepts_gzip(headers);
-        let work = move || {
-            let bytes = work()?;
-            if !is_gzip {
-                return Ok(bytes);
-            }
-            let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-            encoder.write_all(&bytes)?;
-            Ok(encoder.finish()?)
+        let write_to = |target: &mut dyn Write| {
+            let mut body = BufWriter::new(target);
+            write(&mut body)?;
+            body.flush()
         };
 
-        let response = self.off_thread("application/json", work).await;
-        if is_gzip && response.status() == StatusCode::OK {
-            return with_header(response, CONTENT_ENCODING, "gzip");
-        }
-        response
-    }
-
-    async fn off_thread<F>(&self, content_type: &'static str, work: F) -> Response<Full<Bytes>>
-    where
-        F: FnOnce() -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
-    {
         // Hold the guard until the work is done. Even if the client disconnects, a second job must
         // not start while the first is still running.
         let guard = Arc::clone(&self.one_at_a_time).lock_owned().await;
         let task = tokio::task::spawn_blocking(move || {
-            let result = work();
-            drop(guard);
-            result
+            let _guard = guard;
+            let mut bytes = Vec::new();
+            if is_gzip {
+                let mut encoder = GzEncoder::new(bytes, Compression::fast());
+                write_to(&mut encoder).and_then(|()| encoder.finish())
+            } else {
+                write_to(&mut bytes).map(|()| bytes)
+            }
         });
 
-        let reason = match task.await {
-            Ok(Ok(bytes)) => return respond(StatusCode::OK, content_type, Bytes::from(bytes)),
-            Ok(Err(error)) => error.to_string(),
-            Err(error) => error.to_string(),
+        let response = match task.await.unwrap_or_else(|error| Err(error.into())) {
+            Ok(bytes) => respond(StatusCode::OK, content_type, bytes.into()),
+            Err(error) => return internal_error(&error.to_string()),
         };
-        internal_error(&reason)
+        if is_gzip {
+            return with_header(response, CONTENT_ENCODING, "gzip");
+        }
+        response
     }
 }
 

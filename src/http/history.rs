@@ -2,6 +2,7 @@
 //! keeps the last six hours in memory, and serves them as the JSON of `/api/v1/history`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io::{self, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -142,7 +143,7 @@ impl History {
     }
 
     /// All samples as JSON, the oldest first.
-    pub(super) fn encode(&self, now: Instant) -> Result<Vec<u8>, serde_json::Error> {
+    pub(super) fn write(&self, now: Instant, body: impl Write) -> io::Result<()> {
         let series_by_mirror = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
         let mirrors = series_by_mirror.iter().map(|(name, series)| {
             let samples = || series.samples.iter();
@@ -161,10 +162,11 @@ impl History {
                     .collect(),
             }
         });
-        serde_json::to_vec(&HistoryJson {
+        let history = HistoryJson {
             interval_seconds: SAMPLE_INTERVAL.as_secs(),
             mirrors: mirrors.collect(),
-        })
+        };
+        Ok(serde_json::to_writer(body, &history)?)
     }
 }
 
@@ -270,7 +272,10 @@ mod tests {
             history.add(&status, start + Duration::from_secs(at));
         };
         let read = |at: u64| {
-            let json = history.encode(start + Duration::from_secs(at)).unwrap();
+            let mut json = Vec::new();
+            history
+                .write(start + Duration::from_secs(at), &mut json)
+                .unwrap();
             serde_json::from_slice::<serde_json::Value>(&json).unwrap()
         };
         add(0, &[1_000]);

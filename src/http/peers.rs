@@ -2,6 +2,7 @@
 //! truemirror processes mirror. It converts their DescribeClusterMirrors responses, which the
 //! caller has fetched, to the field names of `/api/v1/status`.
 
+use std::io::{self, Write};
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -20,13 +21,13 @@ pub struct PeerResponse {
     pub mirrors: Result<Vec<DescribedMirror>, String>,
 }
 
-pub(super) fn encode(responses: &[PeerResponse]) -> Result<Vec<u8>, serde_json::Error> {
+pub(super) fn write(responses: &[PeerResponse], body: impl Write) -> io::Result<()> {
     let peers = responses.iter().map(|response| PeerJson {
         sidecar: &response.sidecar,
         error: response.mirrors.as_ref().err().map(String::as_str),
         mirrors: response.mirrors.iter().flatten().map(mirror).collect(),
     });
-    serde_json::to_vec(&peers.collect::<Vec<_>>())
+    Ok(serde_json::to_writer(body, &peers.collect::<Vec<_>>())?)
 }
 
 #[derive(Serialize)]

@@ -1,6 +1,8 @@
 //! Defines the JSON of `/api/v1/status`, and fills it from a `Status` snapshot of this process. It
 //! only maps fields, and computes no values of its own.
 
+use std::io::{self, Write};
+
 use serde::Serialize;
 use truemirror_domain::reasons::Reason;
 use truemirror_domain::records::verification::fraction;
@@ -13,13 +15,13 @@ use truemirror_domain::status::{
 use truemirror_domain::topics::configs::differs_from_held;
 
 /// The snapshot as indented JSON: people read it with curl.
-pub(super) fn encode(
+pub(super) fn write(
     status: &Status,
     state_topic_error: Option<&str>,
-) -> Result<Vec<u8>, serde_json::Error> {
-    let mut bytes = serde_json::to_vec_pretty(&document(status, state_topic_error))?;
-    bytes.push(b'\n');
-    Ok(bytes)
+    mut body: impl Write,
+) -> io::Result<()> {
+    serde_json::to_writer_pretty(&mut body, &document(status, state_topic_error))?;
+    writeln!(body)
 }
 
 #[derive(Serialize)]

@@ -8,8 +8,11 @@
 mod partition;
 mod table;
 
+use std::io::{self, Write};
+
 use prometheus::{
-    CounterVec, Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, TextEncoder,
+    CounterVec, Encoder, Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec,
+    TextEncoder,
 };
 use truemirror_domain::state_topic::state::PartitionState;
 
@@ -490,15 +493,24 @@ impl Metrics {
         Ok(metrics)
     }
 
-    /// Returns all metrics in the Prometheus text format, as the response to a scrape.
+    /// Writes all metrics in the Prometheus text format, as the response to a scrape.
+    ///
+    /// # Errors
+    /// A metric cannot be encoded or written.
+    pub fn write(&self, text: &mut impl Write) -> io::Result<()> {
+        let encoded = TextEncoder::new().encode(&self.registry.gather(), text);
+        encoded.map_err(io::Error::other)?;
+        self.partition_series.write(text)
+    }
+
+    /// What [`Self::write`] writes.
     ///
     /// # Errors
     /// A metric cannot be encoded.
-    pub fn text(&self) -> Result<String, prometheus::Error> {
-        let mut text = TextEncoder::new().encode_to_string(&self.registry.gather())?;
-        let written = self.partition_series.write(&mut text);
-        written.map_err(|error| prometheus::Error::Msg(error.to_string()))?;
-        Ok(text)
+    pub fn text(&self) -> io::Result<String> {
+        let mut text = Vec::new();
+        self.write(&mut text)?;
+        String::from_utf8(text).map_err(io::Error::other)
     }
 
     /// Sets how many partitions of the state topic are loaded, and how many are still loading.

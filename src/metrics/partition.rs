@@ -6,7 +6,8 @@
 //! partition stores its labels once.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Display, Write};
+use std::fmt::{self, Display};
+use std::io::{self, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prometheus::core::{Atomic, AtomicF64, AtomicI64, AtomicU64, Number};
@@ -126,7 +127,7 @@ impl Table {
     }
 
     /// Writes all series in the text format of Prometheus.
-    pub(super) fn write(&self, text: &mut String) -> fmt::Result {
+    pub(super) fn write(&self, text: &mut impl Write) -> io::Result<()> {
         let partitions: Vec<_> = self.lock().values().cloned().collect();
 
         for metric in PARTITION_METRICS {

@@ -454,6 +454,35 @@ async fn five_thousand_partitions_render_as_few_html_elements() {
 }
 
 #[tokio::test]
+async fn metrics_are_compressed_only_for_a_client_that_accepts_gzip() {
+    let served = Site::one_way(3).serve().await;
+    for (accepted, is_gzip) in [("gzip", true), ("gzip;q=0", false), ("identity", false)] {
+        let mut stream = TcpStream::connect(served.address).await.unwrap();
+        let request = format!(
+            "GET /metrics HTTP/1.1\r\nHost: x\r\nAccept-Encoding: {accepted}\r\nConnection: close\r\n\r\n"
+        );
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = Vec::new();
+        stream.read_to_end(&mut answer).await.unwrap();
+
+        let head_end = answer
+            .windows(4)
+            .position(|end| end == b"\r\n\r\n")
+            .unwrap();
+        let (head, body) = answer.split_at(head_end + 4);
+        let head = String::from_utf8_lossy(head);
+        assert_eq!(head.contains("content-encoding: gzip"), is_gzip, "{head}");
+
+        let text = if is_gzip {
+            std::io::read_to_string(flate2::read::GzDecoder::new(body))
+        } else {
+            std::io::read_to_string(body)
+        };
+        assert!(text.unwrap().contains("# HELP truemirror_"));
+    }
+}
+
+#[tokio::test]
 async fn the_page_prompts_for_the_bearer_token() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "secret\n").unwrap();
