@@ -235,12 +235,16 @@ pub(super) fn publish(partitions: &Partitions, limits: &Limits, now: Instant, cx
         status(partition, limits, now, cx)
     });
 
+    // Growing this list step by step would take twice its memory, every few seconds.
+    let mut shown = Vec::with_capacity(partitions.len());
+    shown.extend(owned.chain(refused_partitions(cx)));
+
     let contact = cx.parts.source_contact.view_of_responses();
     cx.parts.status.send_replace(Arc::new(MirrorStatus {
         name: cx.name.to_string(),
         source: cluster_status(source_servers(cx), cx.parts.source.cluster_id(), contact),
         topic_errors: errors.collect(),
-        partitions: owned.chain(refused_partitions(cx)).collect(),
+        partitions: shown,
         // The caller fills in the other fields.
         ..MirrorStatus::default()
     }));
