@@ -4,16 +4,34 @@
 /// The fixed memory of the program, its threads and its connections.
 const PROCESS_BYTES: usize = 64 << 20;
 
-/// The memory for the state, the metadata, the metrics and the status of one partition.
-const PARTITION_BYTES: usize = 12 << 10;
+/// The memory for the state, the metadata, the metrics and the status of one partition, with its
+/// share of a topic and of a command's report.
+const PARTITION_BYTES: usize = 28 << 10;
 
-/// The memory that the container of a process needs, given `limits.memory` and the partitions of
-/// all mirrors. The limit counts twice: the allocator keeps freed responses for a moment, and a
-/// batch that is re-encoded is decompressed outside the limit.
-pub fn container_bytes(limit_bytes: usize, partitions: usize) -> usize {
+/// The memory for the offsets of one group on both clusters.
+const GROUP_BYTES: usize = 5 << 10;
+
+/// A response can exceed its size limit by one batch, and several responses can be in flight.
+const OVERSIZED_BATCHES: usize = 4;
+
+/// What a process mirrors, as far as its memory depends on that.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Workload {
+    pub partitions: usize,
+    pub groups: usize,
+    /// The largest `max.message.bytes` of the source topics.
+    pub batch_bytes: usize,
+}
+
+/// The memory that the container of a process needs, given `limits.memory` and the workload of all
+/// mirrors. The limit counts twice: the allocator keeps freed responses for a moment, and a batch
+/// that is re-encoded is decompressed outside the limit.
+pub fn container_bytes(limit_bytes: usize, workload: Workload) -> usize {
     PROCESS_BYTES
         .saturating_add(limit_bytes.saturating_mul(2))
-        .saturating_add(partitions.saturating_mul(PARTITION_BYTES))
+        .saturating_add(workload.partitions.saturating_mul(PARTITION_BYTES))
+        .saturating_add(workload.groups.saturating_mul(GROUP_BYTES))
+        .saturating_add(workload.batch_bytes.saturating_mul(OVERSIZED_BATCHES))
 }
 
 /// Lagging partitions get this many sixteenths of a mirror's memory.
@@ -65,11 +83,22 @@ mod tests {
 
     #[test]
     fn the_manual_states_the_container_memory_formula() {
+        let added = |partitions, groups, batch_bytes| {
+            let workload = Workload {
+                partitions,
+                groups,
+                batch_bytes,
+            };
+            container_bytes(0, workload) - PROCESS_BYTES
+        };
         let rule = format!(
-            "{} MiB + {} × `limits.memory` + {} KiB for each partition",
-            container_bytes(0, 0) >> 20,
-            container_bytes(1, 0) - PROCESS_BYTES,
-            (container_bytes(0, 1) - PROCESS_BYTES) >> 10
+            "{} MiB + {} × `limits.memory` + {} KiB for each partition + {} KiB for each group + \
+             {} × the largest `max.message.bytes`",
+            container_bytes(0, Workload::default()) >> 20,
+            container_bytes(1, Workload::default()) - PROCESS_BYTES,
+            added(1, 0, 0) >> 10,
+            added(0, 1, 0) >> 10,
+            added(0, 0, 1),
         );
         assert!(
             std::fs::read_to_string("../../docs/guide/install.md")
@@ -77,6 +106,19 @@ mod tests {
                 .contains(&rule),
             "{rule}"
         );
+    }
+
+    #[test]
+    fn the_default_memory_limit_of_the_chart_holds_5000_topics() {
+        let workload = Workload {
+            partitions: 15_000,
+            groups: 12_500,
+            batch_bytes: 1 << 20,
+        };
+        assert!(container_bytes(48 << 20, workload) <= 768 << 20);
+
+        let values = std::fs::read_to_string("../../deploy/helm/truemirror/values.yaml").unwrap();
+        assert!(values.contains("  limits:\n    memory: 768Mi\n"));
     }
 
     #[test]

@@ -123,12 +123,13 @@ serviceAccount:
   annotations: {}
 
 # The row "memory" of `truemirror check` gives the memory that a pod needs: docs/guide/install.md#memory.
+# This limit holds 5,000 topics with 15,000 partitions and 12,500 groups.
 resources:
   requests:
     cpu: 250m
     memory: 128Mi
   limits:
-    memory: 512Mi
+    memory: 768Mi
 
 podSecurityContext:
   runAsNonRoot: true

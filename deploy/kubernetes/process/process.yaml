@@ -48,7 +48,7 @@ spec:
               drop: [ALL]
           resources:
             limits:
-              memory: 512Mi
+              memory: 768Mi
             requests:
               cpu: 250m
               memory: 128Mi

@@ -31,10 +31,11 @@ const CONFIGS: &str = "group configs";
 /// Permissions are checked for only this many groups. The rest usually have the same ones.
 const CHECKED_GROUPS: usize = 50;
 
-/// Checks the groups of the source that the mirror's filter matches.
-pub(super) async fn check(clusters: &MirrorClusters<'_>, report: &mut CheckReport) {
+/// Checks the groups of the source that the mirror's filter matches, and returns their number.
+pub(super) async fn check(clusters: &MirrorClusters<'_>, report: &mut CheckReport) -> usize {
     if !clusters.mirror.groups.sync {
-        return report.ok(CHECK, "not synced: mirror.groups.sync = false");
+        report.ok(CHECK, "not synced: mirror.groups.sync = false");
+        return 0;
     }
 
     let groups = matching_groups(clusters, report).await;
@@ -45,6 +46,7 @@ pub(super) async fn check(clusters: &MirrorClusters<'_>, report: &mut CheckRepor
     if let Err(error) = configs(clusters, report).await {
         report.add(CONFIGS, Warn, unread(&error));
     }
+    groups.len()
 }
 
 /// The sorted groups of the source that the mirror selects. A broker that does not list its groups

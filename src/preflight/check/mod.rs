@@ -41,6 +41,7 @@ use std::sync::Arc;
 
 use truemirror_config::{Config, ConfigErrors, Mirror};
 use truemirror_coordinator::{ReadModel, TopicSelector};
+use truemirror_domain::memory::Workload;
 use truemirror_host::boxed;
 use truemirror_inventory::Endpoint;
 use truemirror_kafka::admin::{describe_broker_configs, permissions};
@@ -167,7 +168,7 @@ async fn check_clusters<'c>(
     let mut taken = BTreeMap::new();
     let mut rows = BTreeMap::new();
     let mut reached = Vec::new();
-    let mut partitions = Vec::new();
+    let mut workloads = Vec::new();
     for (place, mirror) in mirrors {
         let mut report = CheckReport::new(&mirror.name);
         let destination = destination
@@ -176,7 +177,7 @@ async fn check_clusters<'c>(
         if let Some(checked) =
             check_mirror(config, mirror, destination, &mut taken, &mut report).await
         {
-            partitions.push(checked.partitions);
+            workloads.push(checked.workload);
             reached.push((Endpoint::source(config, mirror), checked.source));
         }
         if config.other_site.is_some() {
@@ -192,7 +193,7 @@ async fn check_clusters<'c>(
 
     reached.extend(destination.map(|connected| (Endpoint::destination(config), connected)));
     whole_report.rows.append(&mut report.rows);
-    memory::check(config, &partitions, whole_report);
+    memory::check(config, &workloads, whole_report);
     CheckedSite { reached, is_new }
 }
 
@@ -222,8 +223,7 @@ async fn check_destination(
 /// A mirror whose source responds.
 struct CheckedMirror {
     source: Connected,
-    /// The number of partitions in the selected topics.
-    partitions: usize,
+    workload: Workload,
 }
 
 /// Checks one mirror; `None` if its source does not respond. `taken` maps topics to the previously
@@ -241,6 +241,7 @@ async fn check_mirror(
     }
 
     let mut selector = TopicSelector::new(&mirror.name, &mirror.topics.filter);
+    let mut workload = Workload::default();
     if let Some((destination, states)) = destination_with_states {
         let upstream = survey::state::of_source(&config.state, &source).await;
         // The readiness check reports a state topic that cannot be read.
@@ -254,17 +255,19 @@ async fn check_mirror(
             upstream: &upstream,
         };
         selector = clusters.selector();
-        check_copy(&clusters, taken, report).await;
+        check_copy(&clusters, taken, &mut workload, report).await;
     }
 
-    let partitions = memory::selected_partitions(&selector, &source);
-    Some(CheckedMirror { source, partitions })
+    workload.partitions = memory::selected_partitions(&selector, &source);
+    Some(CheckedMirror { source, workload })
 }
 
-/// The checks of a mirror that need both of its clusters.
+/// The checks of a mirror that need both of its clusters. They add the groups and the largest batch
+/// to `workload`.
 async fn check_copy(
     clusters: &MirrorClusters<'_>,
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
+    workload: &mut Workload,
     report: &mut CheckReport,
 ) {
     // With the wrong source cluster, nothing is mirrored, so there is nothing else to check.
@@ -284,6 +287,7 @@ async fn check_copy(
         .await
         .map(Arc::new);
     let planned = plan_topics(clusters, pairing.as_deref(), taken).await;
+    workload.batch_bytes = memory::largest_batch(&planned);
 
     topics::check(clusters, &planned, report).await;
     let batch_limits = Box::pin(configs::check(clusters, &planned, report)).await;
@@ -293,7 +297,7 @@ async fn check_copy(
         report.warn("unselected topic", found, "").about(&row.name);
     }
 
-    groups::check(clusters, report).await;
+    workload.groups = groups::check(clusters, report).await;
     let has_failed_acl_sync = acls_and_quotas::acls(clusters, pairing.as_deref(), report).await;
     acls_and_quotas::quotas(clusters, report).await;
     read_only::check(clusters, report).await;
