@@ -14,7 +14,7 @@ const GROUP_BYTES: usize = 5 << 10;
 /// A response can exceed its size limit by one batch, and several responses can be in flight.
 const OVERSIZED_BATCHES: usize = 4;
 
-/// What a process mirrors, as far as its memory depends on that.
+/// The sizes of the mirrors that the memory of a process depends on.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Workload {
     pub partitions: usize,

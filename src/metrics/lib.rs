@@ -503,7 +503,7 @@ impl Metrics {
         self.partition_series.write(text)
     }
 
-    /// What [`Self::write`] writes.
+    /// The output of [`Self::write`] as a string.
     ///
     /// # Errors
     /// A metric cannot be encoded.

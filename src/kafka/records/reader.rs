@@ -100,7 +100,7 @@ impl ReadOptions {
     }
 }
 
-/// What a leader has returned for a read_committed fetch at `offset`.
+/// A leader's response to a read_committed fetch at `offset`.
 #[derive(Debug)]
 pub(super) struct Prefetched {
     pub(super) offset: i64,
