@@ -8,7 +8,6 @@ pub mod fetch_session;
 pub mod fetcher;
 pub mod isolation;
 pub mod log;
-pub mod prefetch;
 pub mod read_error;
 pub mod reader;
 pub mod replica;
