@@ -15,7 +15,15 @@ from pathlib import Path
 from broker_load import LoadMeter
 from downtime import add_readers
 from loads import WIDTH, array, broker_alone, commit, topic_names
-from processes import DEADLINE, build, cpu_seconds, kill_all, memory_mib, say, wait_until
+from processes import (
+    DEADLINE,
+    build,
+    cpu_seconds,
+    kill_all,
+    memory_mib,
+    say,
+    wait_until,
+)
 from protocol import Client, small_batch, text
 from secured import SecuredPair, Site
 
