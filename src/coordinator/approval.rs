@@ -100,7 +100,7 @@ impl Earlier<'_> {
 
         taken_back.is_some()
             || stopped_before_deletion
-                .iter()
+                .keys()
                 .any(|name| !is_of_drill(name))
     }
 

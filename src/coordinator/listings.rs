@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use truemirror_domain::failback::release::is_released;
+use truemirror_domain::failback::release::{is_released, sign_keys};
 use truemirror_domain::failback::snapshot::{HeldConfigs, Log};
 use truemirror_domain::state_topic::values::TopicValue;
 use truemirror_domain::topics::ending::is_gone;
-use truemirror_kafka::admin::{describe_configs, topic_configs};
+use truemirror_kafka::admin::{describe_some_configs, topic_configs};
 use truemirror_kafka::cluster::{Cluster, Lane, Metadata};
 use truemirror_kafka::offsets::OffsetKind;
 use truemirror_kafka::offsets::log_ends::topic_ends;
@@ -25,7 +25,7 @@ use super::selector::TopicSelector;
 const DESCRIBED_AT_ONCE: usize = 200;
 
 /// The topics of one cluster.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Listing(BTreeMap<Arc<str>, Log>);
 
 impl Listing {
@@ -63,7 +63,7 @@ impl Listing {
 }
 
 /// The topics of both clusters at one point in time. By default, nothing is known.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listings {
     /// `None` if the cluster's metadata is not available.
     pub(super) source: Option<Listing>,
@@ -122,13 +122,14 @@ pub(super) async fn read_held_configs(
         }
     }
 
+    let keys = sign_keys();
     for chunk in names.chunks(DESCRIBED_AT_ONCE) {
         let Ok(Ok(connection)) = timeout(limit, destination.any(Lane::Control)).await else {
             break;
         };
         // The request gets a longer timeout than this wait, because a request timeout would close
         // the connection that other requests share.
-        let describing = describe_configs(&connection, chunk, 10 * limit);
+        let describing = describe_some_configs(&connection, chunk, &keys, 10 * limit);
         let Ok(Ok(described)) = timeout(limit, describing).await else {
             break;
         };

@@ -189,7 +189,7 @@ impl Upstream {
 
     /// A number that changes whenever the content of the source's state topic does.
     pub fn version(&self) -> Option<u64> {
-        self.model().map(|model| *model.watch().borrow())
+        self.model().map(ReadModel::version)
     }
 
     /// If another mirror writes to this source topic and overrides some of its configs, returns the

@@ -188,7 +188,7 @@ impl MirrorService {
         let status = self.mirror_status(mirror).unwrap_or_default();
         let refused_topics = status.topic_errors.into_iter().map(|error| error.topic);
 
-        let mut topics = model.topics_of_deleted_mirror(mirror);
+        let mut topics = Vec::from_iter(model.topics_of_deleted_mirror(mirror).into_keys());
         topics
             .extend(refused_topics.filter(|topic| self.is_stopped_by_other_mirror(mirror, topic)));
 

@@ -18,6 +18,13 @@ pub(super) struct Guarantees {
 }
 
 impl Guarantees {
+    /// The configs that say whether and how a topic is compacted.
+    pub(super) const KEYS: [&str; 3] = [
+        "cleanup.policy",
+        "min.compaction.lag.ms",
+        "delete.retention.ms",
+    ];
+
     pub(super) fn of(in_force: &Values) -> Self {
         let kept = tombstones_kept(in_force).unwrap_or_default();
         Self {

@@ -38,10 +38,11 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::{TopicId, TopicPartition};
-use truemirror_kafka::admin::{AdminError, Refusal, describe_configs, effective};
+use truemirror_kafka::admin::{AdminError, Refusal, describe_some_configs, effective};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Metadata, Topics};
 use truemirror_kafka::network::errors::ConnectError;
 use truemirror_kafka::offsets::log_ends::EndsError;
+use truemirror_kafka::records::prefetch::{PREFETCHED_AT_ONCE, prefetch};
 
 pub use self::ends::{Ends, read_ends};
 use self::guarantees::Guarantees;
@@ -261,10 +262,13 @@ pub async fn verify(
 
     // A dropped set aborts its tasks, so they end with this function.
     let mut running = JoinSet::new();
+    let mut prefetched = Vec::new().into_iter();
     loop {
-        while running.len() < options.parallel.max(1)
-            && let Some(job) = jobs.pop_front()
-        {
+        while running.len() < options.parallel.max(1) {
+            if prefetched.len() == 0 {
+                prefetched = take_prefetched(&mut jobs).await.into_iter();
+            }
+            let Some(job) = prefetched.next() else { break };
             running.spawn(job.run());
         }
         let Some(done) = running.join_next().await else {
@@ -279,6 +283,14 @@ pub async fn verify(
         .sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     report.duration = started.elapsed();
     Ok(report)
+}
+
+/// Takes the next jobs, with their first records.
+async fn take_prefetched(jobs: &mut VecDeque<PartitionCheck>) -> Vec<PartitionCheck> {
+    let mut next = Vec::from_iter(jobs.drain(..jobs.len().min(PREFETCHED_AT_ONCE)));
+    let starts = Vec::from_iter(next.iter_mut().filter_map(PartitionCheck::first_records));
+    prefetch(starts).await;
+    next
 }
 
 fn selected_topics(
@@ -380,7 +392,13 @@ async fn add_compacted(
 ) -> Result<(), ConfigsError> {
     let connection = cluster.any(Lane::Control).await;
     let connection = connection.map_err(ConfigsError::Connect)?;
-    let responses = describe_configs(&connection, names, options.request_timeout).await;
+    let responses = describe_some_configs(
+        &connection,
+        names,
+        &Guarantees::KEYS,
+        options.request_timeout,
+    )
+    .await;
     let responses = responses.map_err(|error| ConfigsError::Request(error.into()))?;
 
     let mut refused = None;

@@ -9,6 +9,7 @@ use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_kafka::record_format::quote;
 use truemirror_kafka::records::isolation::IsolationLevel::{ReadCommitted, ReadUncommitted};
+use truemirror_kafka::records::log::Log;
 use truemirror_kafka::records::reader::ReadError;
 
 use super::Progress;
@@ -146,6 +147,16 @@ impl PartitionCheck {
     pub(super) fn offsets(&self) -> u64 {
         let range = self.plan().range;
         u64::try_from(range.end.saturating_sub(range.start)).unwrap_or(0)
+    }
+
+    /// Both logs, and the offset at which they are read first; `None` if nothing is compared.
+    pub(super) fn first_records(&mut self) -> Option<(BySide<&mut Log>, i64)> {
+        let range = self.plan().range;
+        let logs = BySide {
+            source: &mut self.sides.source,
+            destination: &mut self.sides.destination,
+        };
+        (range.start < range.end).then_some((logs, range.start))
     }
 
     /// Compares the partition. A read error is reported as the outcome.

@@ -140,13 +140,21 @@ impl ReadModel {
     }
 
     pub(super) fn copy_from(&self, other: &Self) {
-        self.write().clone_from(&other.read());
-        self.notify();
+        let mut shards = self.write();
+        shards.clone_from(&other.read());
+        self.notify(shards);
     }
 
-    fn notify(&self) {
+    /// Ends a change. The lock is held until the version has changed, so that whoever has seen the
+    /// new content also sees the new version.
+    fn notify(&self, _changed: RwLockWriteGuard<'_, Vec<FollowedShard>>) {
         let version = &self.inner.version;
         version.send_modify(|version| *version = version.wrapping_add(1));
+    }
+
+    /// A number that changes whenever the content does.
+    pub(super) fn version(&self) -> u64 {
+        *self.inner.version.borrow()
     }
 
     /// The name of the topic that is read. It changes if the states move to the successor.
@@ -211,13 +219,15 @@ impl ReadModel {
             usize::try_from(partitions).unwrap_or(0),
             FollowedShard::default,
         );
+        self.notify(shards);
     }
 
     /// Forgets all records, and starts to read a topic with this many partitions.
     pub(super) fn clear(&self, partitions: i32) {
-        self.write().clear();
+        let mut shards = self.write();
+        shards.clear();
+        self.notify(shards);
         self.begin(partitions);
-        self.notify();
     }
 
     /// The states from a deleted state topic that are missing in `log`, the same partition of the
@@ -332,30 +342,25 @@ impl ReadModel {
         end: i64,
         caught_up: bool,
     ) {
-        {
-            let mut shards = self.write();
-            let shard_index = usize::try_from(partition).ok();
-            let Some(followed) = shard_index.and_then(|shard_index| shards.get_mut(shard_index))
-            else {
-                return;
-            };
+        let mut shards = self.write();
+        let shard_index = usize::try_from(partition).ok();
+        let Some(followed) = shard_index.and_then(|shard_index| shards.get_mut(shard_index)) else {
+            return;
+        };
 
-            let has_news = !records.is_empty() || (caught_up && !followed.caught_up);
-            for (offset, record) in records {
-                followed.apply(offset, record);
-            }
-            if followed.shard.is_taken_over() {
-                followed.remembered = None;
-            }
-
-            followed.end = followed.end.max(end);
-            followed.caught_up |= caught_up;
-            if !has_news {
-                return;
-            }
+        let has_news = !records.is_empty() || (caught_up && !followed.caught_up);
+        for (offset, record) in records {
+            followed.apply(offset, record);
+        }
+        if followed.shard.is_taken_over() {
+            followed.remembered = None;
         }
 
-        self.notify();
+        followed.end = followed.end.max(end);
+        followed.caught_up |= caught_up;
+        if has_news {
+            self.notify(shards);
+        }
     }
 
     /// Wakes after each change.
@@ -463,19 +468,16 @@ impl ReadModel {
         left.cloned().collect()
     }
 
-    /// The topics that a mirror of this name had stopped before it was deleted.
-    pub fn topics_of_deleted_mirror(&self, mirror: &Arc<str>) -> Vec<Arc<str>> {
+    /// The topics that a mirror of this name had stopped before it was deleted, with their IDs on
+    /// the destination.
+    pub fn topics_of_deleted_mirror(&self, mirror: &Arc<str>) -> BTreeMap<Arc<str>, TopicId> {
         let shards = self.read();
-        let records = shards.iter().flat_map(|followed| followed.shown().states());
+        let records = shards
+            .iter()
+            .flat_map(|followed| followed.shown().stopped_topics());
         records
-            .filter_map(|record| match record {
-                (StateKey::StoppedTopic { topic }, StateValue::StoppedTopic(left))
-                    if left.mirror == *mirror =>
-                {
-                    Some(Arc::clone(topic))
-                }
-                _ => None,
-            })
+            .filter(|(_, left)| left.mirror == *mirror)
+            .map(|(topic, left)| (Arc::clone(topic), left.destination_topic_id))
             .collect()
     }
 

@@ -2,6 +2,7 @@
 //! on both clusters, and the lists of their topics (`Listings`). It passes this snapshot to the
 //! failback planner, and the `turns` module writes the resulting changes.
 
+mod last_plan;
 mod site_records;
 
 use std::cell::LazyCell;
@@ -39,6 +40,7 @@ use truemirror_kafka::cluster::{Cluster, Metadata, Topics};
 use truemirror_kafka::membership::described::{DescribedMember, describe_members};
 use truemirror_wire::mirror_rpc::is_for_all;
 
+use self::last_plan::{LastPlan, Versions};
 use self::site_records::SiteRecords;
 use super::listings::{Listing, Listings, read_held_configs};
 use super::model::ReadModel;
@@ -77,6 +79,7 @@ pub struct Pairing {
     /// it reapplies the overrides if they change, so an operator cannot make such a topic writable
     /// manually.
     held: Mutex<BTreeSet<Arc<str>>>,
+    last_plan: LastPlan,
     /// Allows one call of `Handle::take_turns` at a time. That call first records the mirror's
     /// intent to start on a topic, and withdraws it if the start is not due. The mirror's periodic
     /// call must not withdraw what a running operator command has recorded.
@@ -123,6 +126,7 @@ impl Pairing {
             first_active,
             listings: Mutex::default(),
             held: Mutex::default(),
+            last_plan: LastPlan::default(),
             turn_permit: Semaphore::new(1),
         })
     }
@@ -145,6 +149,7 @@ impl Pairing {
             first_active: self.first_active.reversed(),
             listings: Mutex::default(),
             held: Mutex::default(),
+            last_plan: LastPlan::default(),
             turn_permit: Semaphore::new(1),
         }
     }
@@ -204,7 +209,7 @@ impl Pairing {
     async fn find_released(&self, destination: &Metadata) -> BTreeSet<Arc<str>> {
         let mirror = &self.names.mirror;
         let recorded = self.here.pick_topics(mirror, |_| Some(()));
-        self.held().retain(|name| recorded.contains_key(name));
+        self.keep_held(|name| recorded.contains_key(name));
 
         let mut unseen = BTreeMap::new();
         for name in recorded.into_keys() {
@@ -235,7 +240,18 @@ impl Pairing {
 
     /// Remembers that this process has seen a topic with its config overrides.
     pub fn set_held(&self, topic: Arc<str>) {
-        self.held().insert(topic);
+        let is_new = self.held().insert(topic);
+        if is_new {
+            self.last_plan.discard();
+        }
+    }
+
+    /// Forgets that this process has seen the overrides of the other topics.
+    fn keep_held(&self, is_kept: impl Fn(&Arc<str>) -> bool) {
+        let forgotten = self.held().extract_if(.., |name| !is_kept(name)).count();
+        if forgotten > 0 {
+            self.last_plan.discard();
+        }
     }
 
     /// True until this process has confirmed that no operator made the topic writable manually.
@@ -250,7 +266,7 @@ impl Pairing {
         // While this process cannot reach the destination, an operator may remove the overrides. So
         // all topics must be checked again afterwards.
         if listings.destination.is_none() {
-            self.held().clear();
+            self.keep_held(|_| false);
         }
         *self.listings.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(listings);
     }
@@ -261,12 +277,20 @@ impl Pairing {
 
     /// The plan, based on the current content of both state topics and the latest listings.
     pub fn plan(&self) -> Plan {
-        plan(&self.snapshot())
+        self.plan_by(&self.last_listings())
     }
 
     /// Like `plan`, with these listings instead of the latest ones.
     pub fn plan_by(&self, listings: &Listings) -> Plan {
-        plan(&self.snapshot_with(listings, []))
+        let versions = Versions {
+            states: BySide {
+                source: self.upstream.version(),
+                destination: Some(self.here.version()),
+            },
+            link: self.link(),
+        };
+        let make = || plan(&self.snapshot_with(listings, []));
+        self.last_plan.or_make(versions, listings, make)
     }
 
     /// Builds the command for a switch or failover that moves clients to the destination. Given the

@@ -11,6 +11,7 @@ use truemirror_domain::state_topic::notes::{NoteKind, kinds};
 use truemirror_domain::state_topic::short_id::ShortId;
 use truemirror_domain::state_topic::switch::SwitchValue;
 use truemirror_domain::state_topic::values::{MirrorPartition, TopicValue};
+use truemirror_domain::types::TopicId;
 
 use crate::listings::Listing;
 use crate::model::ReadModel;
@@ -27,6 +28,8 @@ pub(super) struct SiteRecords<'m> {
     unmirrored: BTreeSet<Arc<str>>,
     /// The topics that a failover has made active here after the other cluster had deleted them.
     revived: BTreeSet<Arc<str>>,
+    /// The topics that an earlier mirror of this name has left to their clients, with their IDs.
+    stopped_before_deletion: BTreeMap<Arc<str>, TopicId>,
     /// The last switch, if it has stopped its topics.
     pub(super) switch: Option<Arc<SwitchValue>>,
 }
@@ -45,6 +48,7 @@ impl<'m> SiteRecords<'m> {
             ended: model.noted_topics(NoteKind::Ended, mirror),
             unmirrored: model.hidden_topics(mirror),
             revived: model.noted_topics(NoteKind::Revived, mirror),
+            stopped_before_deletion: model.topics_of_deleted_mirror(mirror),
             switch: model
                 .switch(mirror)
                 .filter(|switch| switch.step.has_stopped_topics()),
@@ -85,7 +89,6 @@ impl<'m> SiteRecords<'m> {
     /// out of `self`.
     pub(super) fn take_site(&mut self, name: &Arc<str>, listing: Option<&Listing>) -> Site {
         let first_partition = MirrorPartition::new(self.mirror, name, 0);
-        let mut stopped = self.model.stopped_topics(name).into_iter();
         Site {
             log: listing.map(|listing| listing.log(name)).unwrap_or_default(),
             was_switched: self.was_switched(name),
@@ -99,9 +102,7 @@ impl<'m> SiteRecords<'m> {
                 .model
                 .history(&first_partition)
                 .map_or(0, |history| history.number),
-            stopped_before_deletion: stopped
-                .find(|left| left.mirror == *self.mirror)
-                .map(|left| left.destination_topic_id),
+            stopped_before_deletion: self.stopped_before_deletion.get(name).copied(),
         }
     }
 }

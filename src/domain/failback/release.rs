@@ -17,6 +17,11 @@ const SIGNS: [(&str, &str); 3] = [
     ("retention.bytes", "-1"),
 ];
 
+/// The only configs that [`is_released`] reads.
+pub fn sign_keys() -> [&'static str; 3] {
+    SIGNS.map(|(key, _)| key)
+}
+
 fn has(own: &Values, key: &str, value: &str) -> bool {
     own.get(key).is_some_and(|set_value| **set_value == *value)
 }

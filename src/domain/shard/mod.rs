@@ -136,6 +136,18 @@ impl Shard {
         }
     }
 
+    /// All records that [`Self::stopped_topic`] can return, by topic.
+    pub fn stopped_topics(&self) -> impl Iterator<Item = (&Arc<str>, &StoppedTopicValue)> {
+        let topic = Arc::default();
+        let records = self.iter_from(StateKey::StoppedTopic { topic });
+        records.map_while(|entry| match entry {
+            (StateKey::StoppedTopic { topic }, StateValue::StoppedTopic(left)) => {
+                Some((topic, left))
+            }
+            _ => None,
+        })
+    }
+
     /// The topics of a mirror that have a state record.
     pub fn topics_of(
         &self,

@@ -48,6 +48,10 @@ impl Shard {
     /// The notes of one kind about a topic, by mirror.
     pub fn notes_about(&self, kind: NoteKind, topic: &Arc<str>) -> BTreeMap<Arc<str>, &Note> {
         let mut by_mirror = BTreeMap::new();
+        // Notes are the first keys, and most shards have none.
+        if !matches!(self.values.keys().next(), Some(StateKey::Note(_))) {
+            return by_mirror;
+        }
 
         // This function is called for every partition. So the search jumps from mirror to mirror,
         // and does not visit the notes of other topics.

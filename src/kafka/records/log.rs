@@ -2,13 +2,14 @@
 //! also has helpers that find out who wrote a batch: truemirror or a client application.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use truemirror_domain::append::is_of_truemirror;
 use truemirror_domain::types::{ProducerId, TopicId, TopicPartition};
 
 use super::isolation::IsolationLevel;
-use super::reader::{ReadError, ReadOptions, VisibleBatch, VisibleReader};
+use super::reader::{Prefetched, ReadError, ReadOptions, VisibleBatch, VisibleReader};
 use crate::cluster::{Cluster, Lane};
 use crate::offsets::OffsetKind;
 use crate::offsets::log_ends::LogEnds;
@@ -20,6 +21,7 @@ pub struct Log {
     pub topic_id: TopicId,
     /// Each reader sets `read_committed` itself.
     pub options: ReadOptions,
+    pub(super) prefetched: Option<Arc<Prefetched>>,
 }
 
 impl Log {
@@ -30,6 +32,7 @@ impl Log {
             partition: partition.clone(),
             topic_id,
             options: ReadOptions::new(Lane::Compare, false),
+            prefetched: None,
         }
     }
 
@@ -55,7 +58,13 @@ impl Log {
         let log = self.clone();
         let mut options = self.options;
         options.read_committed = isolation == IsolationLevel::ReadCommitted;
-        VisibleReader::new(log.cluster, log.partition, log.topic_id, range, options)
+
+        let mut reader =
+            VisibleReader::new(log.cluster, log.partition, log.topic_id, range, options);
+        if let Some(prefetched) = &log.prefetched {
+            reader.begin_with(prefetched);
+        }
+        reader
     }
 
     /// The batch and the record at `offset`, even if it belongs to an open or aborted transaction.

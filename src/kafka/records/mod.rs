@@ -8,6 +8,7 @@ pub mod fetch_session;
 pub mod fetcher;
 pub mod isolation;
 pub mod log;
+pub mod prefetch;
 pub mod read_error;
 pub mod reader;
 pub mod replica;

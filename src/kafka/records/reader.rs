@@ -18,13 +18,12 @@ use truemirror_domain::types::{
     BatchHeader, BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition,
 };
 use truemirror_host::random::random;
-use truemirror_wire::api::fetch::{
-    AbortedTransaction, FetchPartition, FetchRequest, FetchTopic, PartitionData,
-};
+use truemirror_wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use truemirror_wire::batch::{BatchError, BatchErrorKind, Batches, RawBatch};
 use truemirror_wire::error_code::ErrorCode;
 use truemirror_wire::records::{Record, Records, RecordsError, is_abort_marker};
 
+use super::fetcher::Fetched;
 use crate::cluster::{Cluster, Lane, Topics};
 pub use crate::network::errors::is_retriable_leader_error;
 use crate::offsets::OffsetKind;
@@ -40,7 +39,7 @@ const LONG_POLL: Duration = Duration::from_millis(500);
 const MAX_RESPONSES_WITHOUT_PROGRESS: u32 = 4;
 
 /// The size of the first response of a [sparing](VisibleReader::sparing) reader, in bytes.
-const SPARING_BYTES: i32 = 16 * 1024;
+pub(super) const SPARING_BYTES: i32 = 16 * 1024;
 
 /// One batch as a consumer would see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +98,13 @@ impl ReadOptions {
             max_batch_bytes: 128 << 20,
         }
     }
+}
+
+/// A leader's response to a read_committed fetch at `offset`.
+#[derive(Debug)]
+pub(super) struct Prefetched {
+    pub(super) offset: i64,
+    pub(super) fetched: Fetched,
 }
 
 enum AttemptError {
@@ -179,8 +185,18 @@ impl VisibleReader {
         self
     }
 
+    /// Takes these batches as the first response, if the range begins at their offset.
+    pub(super) fn begin_with(&mut self, Prefetched { offset, fetched }: &Prefetched) {
+        if fetched.partition == self.partition && *offset == self.position {
+            let batches: Vec<&[u8]> = fetched.batches.iter().map(|batch| &*batch.bytes).collect();
+            let aborted = fetched.aborted.iter().copied();
+            self.fetched = Some(self.split_into_batches(batches.concat().into(), aborted));
+        }
+    }
+
     /// Reads the replica on this broker, even if it is a follower (KIP-392).
     pub fn of_replica(mut self, broker: BrokerId) -> Self {
+        self.fetched = None;
         self.replica = Some(broker);
         self
     }
@@ -371,7 +387,10 @@ impl VisibleReader {
                 }
             } else if !records.is_empty() {
                 let aborted = data.aborted_transactions.unwrap_or_default();
-                return Ok(Some(self.split_into_batches(records, &aborted)));
+                let starts = aborted
+                    .iter()
+                    .map(|transaction| (transaction.producer_id, transaction.first_offset));
+                return Ok(Some(self.split_into_batches(records, starts)));
             }
 
             let is_readable = watermark >= self.end;
@@ -396,18 +415,16 @@ impl VisibleReader {
         matches!(first, Some(Ok(batch)) if batch.header.base_offset >= self.end)
     }
 
-    fn split_into_batches(&self, records: Bytes, aborted: &[AbortedTransaction]) -> FetchedBatches {
-        let hidden = if self.options.read_committed {
-            aborted
-        } else {
-            &[]
-        };
-        let starts = hidden
-            .iter()
-            .map(|transaction| (transaction.producer_id, transaction.first_offset));
+    /// `aborted` has the producer and the first offset of each aborted transaction.
+    fn split_into_batches(
+        &self,
+        records: Bytes,
+        aborted: impl Iterator<Item = (ProducerId, i64)>,
+    ) -> FetchedBatches {
+        let hidden = aborted.filter(|_| self.options.read_committed);
         FetchedBatches {
             batches: Batches::new(records, self.options.max_batch_bytes),
-            aborted: Aborted::new(starts),
+            aborted: Aborted::new(hidden),
             has_advanced: false,
         }
     }

@@ -171,22 +171,33 @@ pub(crate) async fn plan_topics(
     taken: &mut BTreeMap<Arc<str>, Arc<str>>,
 ) -> MirrorTopics {
     let (mut requested, mut topics) = selected_topics(clusters);
-    let names: Vec<Arc<str>> = requested.keys().cloned().collect();
-    let configs = TopicConfigs::read(clusters, &names).await;
-
     clusters
         .states
         .show_late_starts(&clusters.source.cluster, &clusters.destination.cluster);
     let planner = Planner::new(clusters, pairing);
     planner.skip_unmirrored(&mut requested);
 
+    requested.retain(|name, partitions| {
+        let Some(plan) = planner.plan_without_copying(name, taken) else {
+            taken.insert(Arc::clone(name), Arc::clone(&planner.mirror));
+            return true;
+        };
+        topics.insert(Arc::clone(name), Topic::new(*partitions, plan));
+        false
+    });
+    let names: Vec<Arc<str>> = requested.keys().cloned().collect();
+    let configs = TopicConfigs::read(clusters, &names).await;
+
     let mut missing = Vec::new();
     for (name, partitions) in requested {
-        match planner.plan(&name, partitions, &configs, taken) {
-            Some(plan) => {
+        let copy = clusters.destination.listing.topics.get(&name);
+        let record = clusters.states.topic(&planner.mirror, &name);
+        let to_restore = record.unwrap_or_default().restored_configs;
+        match existing(clusters, &name, partitions, copy, &configs, to_restore) {
+            Ok(Some(plan)) | Err(plan) => {
                 topics.insert(name, Topic::new(partitions, plan));
             }
-            None => missing.push((name, partitions)),
+            Ok(None) => missing.push((name, partitions)),
         }
     }
 
@@ -291,14 +302,11 @@ impl<'p> Planner<'p> {
         });
     }
 
-    /// Returns the plan for a topic, or `None` if the topic has to be created. The first blocker
-    /// decides. A topic without one is added to `taken`.
-    fn plan(
+    /// The plan for a topic that `run` would not copy; `None` if it would.
+    fn plan_without_copying(
         &self,
         name: &Arc<str>,
-        partitions: i32,
-        configs: &TopicConfigs,
-        taken: &mut BTreeMap<Arc<str>, Arc<str>>,
+        taken: &BTreeMap<Arc<str>, Arc<str>>,
     ) -> Option<TopicPlan> {
         let (clusters, mirror) = (self.clusters, &self.mirror);
         let copy = clusters.destination.listing.topics.get(name);
@@ -348,16 +356,7 @@ impl<'p> Planner<'p> {
         {
             Some(TopicPlan::Leave(DesiredState::Stopped))
         } else {
-            taken.insert(Arc::clone(name), Arc::clone(mirror));
-            existing(
-                clusters,
-                name,
-                partitions,
-                copy,
-                configs,
-                record.restored_configs,
-            )
-            .unwrap_or_else(Some)
+            None
         }
     }
 

@@ -45,9 +45,10 @@ use truemirror_kafka::offsets::describe_producers;
 use truemirror_kafka::offsets::epoch_ends::{EpochQuery, epoch_ends};
 use truemirror_kafka::offsets::log_ends::LogEnds;
 use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::prefetch::{PREFETCHED_AT_ONCE, prefetch};
 
 pub use self::tail::{CountedTail, TailRead};
-use self::unmatched::Overlap;
+use self::unmatched::{Overlap, first_window};
 
 /// Partitions that are read at the same time. Each holds a response of at most 1 MiB.
 pub const READ_AT_ONCE: usize = 8;
@@ -91,6 +92,7 @@ pub struct LossMeter<'m> {
 struct LogPair {
     partition: TopicPartition,
     ids: BySide<TopicId>,
+    logs: BySide<Log>,
     state: PartitionValue,
     /// The start and the end of the copy; `None` if the destination does not have the partition.
     copy: Option<RangeInclusive<i64>>,
@@ -100,6 +102,17 @@ struct LogPair {
 }
 
 impl LogPair {
+    /// Both logs, and the offset at which the comparison of their last records begins.
+    fn last_records(&mut self) -> Option<(BySide<&mut Log>, i64)> {
+        let common_start = self.source.log_start.max(*self.copy.as_ref()?.start());
+        let window = first_window(common_start..self.tail.start);
+        let logs = BySide {
+            source: &mut self.logs.source,
+            destination: &mut self.logs.destination,
+        };
+        (!window.is_empty()).then_some((logs, window.start))
+    }
+
     /// True if the copy ends before the offset that its mirror has recorded. It may then have lost
     /// the commit marker of an earlier transaction, and those records with it. Neither the source's
     /// leader epochs nor an equal last record would show that.
@@ -130,7 +143,12 @@ impl LossMeter<'_> {
         // There may not be time for all comparisons. MIRRORING partitions are the least likely to
         // differ, so they come last.
         counted.sort_by_key(|(_, pair)| pair.state.state == PartitionState::Mirroring);
-        let comparisons = stream::iter(counted).map(async |(mut uncopied, pair)| {
+        let prefetched = stream::iter(counted)
+            .chunks(PREFETCHED_AT_ONCE)
+            .then(|chunk| self.with_last_records(chunk, deadline))
+            .flat_map(stream::iter)
+            .boxed();
+        let comparisons = prefetched.map(async |(mut uncopied, pair)| {
             let is_confirmed = confirmed.contains(&pair.partition);
             let unmatched = self.count_unmatched(&pair, is_confirmed, deadline).await;
             uncopied.records = [
@@ -148,6 +166,22 @@ impl LossMeter<'_> {
         comparisons.buffer_unordered(READ_AT_ONCE).collect().await
     }
 
+    /// Prefetches the records at the end of each copy, if all of them will be compared.
+    async fn with_last_records(
+        &self,
+        mut counted: Vec<(Uncopied, LogPair)>,
+        deadline: Instant,
+    ) -> Vec<(Uncopied, LogPair)> {
+        if self.effort == Effort::Count && Instant::now() < deadline {
+            let mut starts = Vec::new();
+            for (_, pair) in &mut counted {
+                starts.extend(pair.last_records());
+            }
+            timeout_at(deadline, prefetch(starts)).await.ok();
+        }
+        counted
+    }
+
     fn key(&self, partition: &TopicPartition) -> MirrorPartition {
         MirrorPartition::new(self.mirror, &partition.topic, partition.partition)
     }
@@ -163,12 +197,17 @@ impl LossMeter<'_> {
             }
 
             let copy_end = copy.as_ref().map_or(0, |copy| *copy.end());
+            let ids = BySide {
+                source: source_leaders.topic_id(&partition.topic),
+                destination: self.destination_listing.topic_id(&partition.topic),
+            };
             pairs.push(LogPair {
                 partition: partition.clone(),
-                ids: BySide {
-                    source: source_leaders.topic_id(&partition.topic),
-                    destination: self.destination_listing.topic_id(&partition.topic),
-                },
+                ids,
+                logs: BySide::from_fn(|side| {
+                    Log::new(self.clusters[side], partition, ids[side])
+                        .within(self.response_timeout)
+                }),
                 state: self
                     .states
                     .partition(&self.key(partition))
@@ -259,13 +298,6 @@ impl LossMeter<'_> {
         held_back.collect()
     }
 
-    fn logs_of(&self, pair: &LogPair) -> BySide<Log> {
-        BySide::from_fn(|side| {
-            Log::new(self.clusters[side], &pair.partition, pair.ids[side])
-                .within(self.response_timeout)
-        })
-    }
-
     async fn count_after_copy(&self, pair: &LogPair, deadline: Instant) -> Uncopied {
         if self.effort == Effort::Estimate {
             return Uncopied {
@@ -275,7 +307,7 @@ impl LossMeter<'_> {
         }
 
         let read = TailRead {
-            log: self.logs_of(pair).source,
+            log: pair.logs.source.clone(),
             range: pair.tail.clone(),
             ends_at: |_| false,
         };
@@ -319,7 +351,7 @@ impl LossMeter<'_> {
         }
 
         let overlap = Overlap {
-            logs: self.logs_of(pair),
+            logs: pair.logs.clone(),
             starts: BySide {
                 source: pair.source.log_start,
                 destination: *copy.start(),

@@ -164,6 +164,11 @@ impl Overlap {
     }
 }
 
+/// The offsets with which the search for the last record of `range` begins.
+pub(super) fn first_window(range: Range<i64>) -> Range<i64> {
+    last_offsets(range, WINDOWS[0])
+}
+
 fn last_offsets(range: Range<i64>, count: i64) -> Range<i64> {
     range.end.saturating_sub(count).max(range.start)..range.end
 }

@@ -5,9 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use truemirror_domain::side::Side;
+use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::{Codec, TopicId, TopicPartition};
-use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane};
+use truemirror_kafka::cluster::{Cluster, ClusterOptions, Lane, Topics};
+use truemirror_kafka::records::isolation::IsolationLevel;
+use truemirror_kafka::records::log::Log;
+use truemirror_kafka::records::prefetch::prefetch;
 use truemirror_kafka::records::read_error::ReadError;
 use truemirror_kafka::records::reader::{ReadOptions, VisibleReader};
 use truemirror_wire::api::fetch::{
@@ -290,4 +293,81 @@ async fn the_reader_gives_up_on_persistent_errors() {
         matches!(found, Err(ReadError::Unavailable { position: 0, .. })),
         "{found:?}"
     );
+}
+
+/// Partition 0 has two batches, and partition 1 returns an error at first.
+#[tokio::test]
+async fn prefetched_batches_save_a_request_only_for_readers_that_begin_at_their_offset() {
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let address = Arc::new(Mutex::new(Vec::new()));
+    let (logged, known) = (Arc::clone(&requests), Arc::clone(&address));
+    let broker = FakeBroker::start(Box::new(move |asked| {
+        if !asked.is::<FetchRequest>() {
+            let mut response = metadata("c", &known.lock().unwrap(), "t", &[1, 1]);
+            response.topics[0].topic_id = uuid::Uuid::from_bytes(ID.0);
+            return answer_metadata(asked, &response);
+        }
+
+        let request: FetchRequest = asked.body();
+        let wanted = &request.topics[0].partitions;
+        let positions = wanted.iter().map(|one| (one.partition, one.fetch_offset));
+        logged.lock().unwrap().push(Vec::from_iter(positions));
+
+        let partitions = wanted.iter().map(|one| PartitionData {
+            partition_index: one.partition,
+            error_code: if wanted.len() > 1 && one.partition == 1 {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+            } else {
+                ErrorCode::NONE
+            },
+            records: Some(batch(one.fetch_offset / 10 * 10)),
+            high_watermark: 20,
+            last_stable_offset: 20,
+            ..Default::default()
+        });
+        Some(asked.answer::<FetchRequest>(&FetchResponse {
+            responses: vec![FetchableTopicResponse {
+                topic_id: ID,
+                partitions: partitions.collect(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }))
+    }))
+    .await;
+    address.lock().unwrap().push((1, broker.address));
+
+    let servers = vec![broker.address.to_string()];
+    let cluster = Cluster::new(ClusterOptions::new(Side::Source, servers)).unwrap();
+    cluster.refresh(Topics::All).await.unwrap();
+    let mut logs = [0, 1]
+        .map(|index| BySide::from_fn(|_| Log::new(&cluster, &TopicPartition::new("t", index), ID)));
+    let starts = logs.iter_mut().map(|logs| {
+        let logs = BySide {
+            source: &mut logs.source,
+            destination: &mut logs.destination,
+        };
+        (logs, 0)
+    });
+    prefetch(starts.collect()).await;
+
+    let sent = || std::mem::take(&mut *requests.lock().unwrap());
+    assert_eq!(sent(), [[(0, 0), (1, 0)]; 2]);
+    for (index, range, fetches) in [
+        (0, 0..10, vec![]),
+        (0, 0..20, vec![[(0, 10)]]),
+        (0, 5..10, vec![[(0, 5)]]),
+        (1, 0..10, vec![[(1, 0)]]),
+    ] {
+        let mut reader = logs[index]
+            .source
+            .read(range.clone(), IsolationLevel::ReadCommitted);
+        let mut offsets = Vec::new();
+        while let Some(batch) = reader.next().await.unwrap() {
+            offsets.extend(batch.records.iter().map(|record| record.offset));
+        }
+        assert_eq!(offsets, Vec::from_iter(range));
+        assert_eq!(sent(), fetches);
+    }
+    cluster.close().await;
 }

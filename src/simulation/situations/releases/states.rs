@@ -313,9 +313,8 @@ pub(super) async fn states_at_the_end(stage: &Stage, release: Release) {
 
     if release == StoppedTopics {
         assert!(east.model.mirrors().is_empty());
-        let mut topics = east.model.topics_of_deleted_mirror(&east.mirror);
-        topics.sort();
-        topics.dedup();
+        let topics = east.model.topics_of_deleted_mirror(&east.mirror);
+        let topics = Vec::from_iter(topics.into_keys());
         assert_eq!(
             topics.join(" "),
             "archive audit clicks invoices orders payments refunds"
