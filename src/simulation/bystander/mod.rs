@@ -22,6 +22,7 @@ use truemirror_domain::types::{Codec, TopicId, TopicPartition};
 use truemirror_wire::encode::{BatchOptions, encode_batch};
 use truemirror_wire::records::Record;
 
+pub(crate) use self::printed::change_acls_as_printed;
 use self::view::{Grant, View};
 use crate::kafka::{self, Configs, Kafka, State, TRUEMIRROR, allow, allow_prefix};
 

@@ -48,6 +48,13 @@ pub(super) fn commands_in(text: &str) -> Vec<Command> {
     commands
 }
 
+/// Applies the commands of `kafka-acls.sh` in a text to these ACLs.
+pub(crate) fn change_acls_as_printed(text: &str, acls: &mut BTreeSet<AclRule>) {
+    for command in commands_in(text) {
+        command.change_acls(acls);
+    }
+}
+
 /// Reads flags up to the first word that is neither a flag nor its value.
 fn flags_at_start_of(mut text: &str) -> Vec<(String, String)> {
     // truemirror quotes each value that has other characters, or that ends with punctuation.

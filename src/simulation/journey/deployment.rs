@@ -3,7 +3,7 @@
 //! decides what the operator does.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use truemirror_cli::CommandLine;
 use truemirror_cli::call::call;
 use truemirror_cli::operate::OperateError;
 use truemirror_config::Config;
+use truemirror_domain::access::acls::AclRule;
 use truemirror_host::simulated::{Output, Terminal};
 use truemirror_metrics::Metrics;
 use truemirror_preflight::check::{GrantFlags, GrantOptions, Sites, check, grants};
@@ -104,6 +105,8 @@ pub(super) struct Deployment {
     /// The operator has stopped mirroring topics to make them writable, and has not started all of
     /// them again.
     pub(super) has_stopped_topics: bool,
+    /// The ACLs of a write fence that have outlived the state topic of the destination.
+    pub(super) forgotten_fence: BTreeSet<AclRule>,
     /// The value of `mirror.fill.method`, which selects how truemirror fills offsets that have no
     /// record. If it is set, `fill.threshold` is set to zero, so that the method applies even to
     /// the shortest range of such offsets.
@@ -147,6 +150,7 @@ impl Deployment {
             settings,
             is_installed: false,
             has_stopped_topics: false,
+            forgotten_fence: BTreeSet::new(),
             fill_method: None,
             keys: String::new(),
             acls: None,

@@ -10,6 +10,7 @@ use truemirror_domain::access::authorizer::{CLUSTER_NAME, example_rules};
 use super::play;
 use super::stage::Stage;
 use super::table::{EAST, INTO_WEST, WEST, configure_pair, start_mirror};
+use crate::bystander::change_acls_as_printed;
 use crate::kafka::{Kafka, State};
 
 const SYNC: &str = "acls.include = ['*']\n";
@@ -177,5 +178,24 @@ fn a_topic_that_is_no_longer_selected_keeps_only_its_old_write_fence() {
         let fences =
             "!shop Read orders, !shop Write orders, !new Write orders, !shop Write invoices";
         assert_eq!(denials(&stage.west), rules(fences));
+    });
+}
+
+#[test]
+fn status_prints_the_removal_of_a_write_fence_that_has_outlived_the_state_topic() {
+    play(async |stage| {
+        let grants = "shop Write orders, shop Write invoices";
+        let others = "!shop Write payroll, !clerk Write orders";
+        add(&stage.east, grants);
+        add(&stage.west, grants);
+        add(&stage.west, others);
+        add(&stage.west, "!shop Write orders");
+        start_mirror(stage, "policy.fence_standby = false\n").await;
+
+        let status = stage.run(INTO_WEST, "status").await;
+        change_acls_as_printed(&status.stdout, &mut stage.west.state().acls);
+
+        assert_eq!(denials(&stage.west), rules(others), "{status:?}");
+        assert!(!stage.has_finding(INTO_WEST, "rights-missing").await);
     });
 }

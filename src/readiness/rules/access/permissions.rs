@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use truemirror_config::APPLICATION_ACLS;
 use truemirror_domain::access::acls::{AclRule, Operation, PatternType, ResourceType};
-use truemirror_domain::access::authorizer::{Acls, Authorizer, Decision, Settings};
+use truemirror_domain::access::authorizer::{Acls, Authorizer, Decision, EVERYBODY, Settings};
 use truemirror_domain::failback::snapshot::Direction;
 use truemirror_domain::failover::permissions::{
     Facts, MissingAccess, PermissionComparison, PermissionWarning, compare,
@@ -20,7 +20,7 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::state_topic::differences::NotedDifferences;
 use truemirror_domain::state_topic::notes::NoteKind;
 use truemirror_domain::status::JobName;
-use truemirror_domain::topics::read_only;
+use truemirror_domain::topics::write_fence::is_denial;
 use truemirror_inventory::{Access, ClusterFacts};
 use truemirror_kafka::cluster::grants::{Grant, Kind, Recipient};
 use truemirror_kafka::cluster::tools::in_prose;
@@ -139,12 +139,10 @@ fn compare_permissions(
     {
         // The cause may be a write fence that truemirror no longer knows, because the state topic
         // that recorded it was lost with its cluster.
-        let is_unrecorded = |fence: &AclRule| {
-            destination_acls.is_some_and(|acls| acls.contains(fence))
-                && !fences.destination.contains(fence)
-        };
-        if let Some(remedy) = fence_remedy(facts, &finding.topics, is_unrecorded) {
-            finding.remedy = format!("{remedy}\n{}", on_purpose(facts, missing));
+        let rules = destination_acls.into_iter().flatten();
+        let unrecorded = rules.filter(|rule| !fences.destination.contains(rule));
+        if let Some(remedy) = fence_remedy(facts, missing, unrecorded) {
+            finding.remedy = format!("{remedy}\notherwise, {}", finding.remedy);
         }
         findings.push(finding);
     }
@@ -321,21 +319,26 @@ fn unknown_clients(facts: &MirrorFacts<'_>, topics: BTreeSet<Arc<str>>) -> Optio
     Some(not_compared(&reason, remedy).about(topics))
 }
 
-/// Returns the remedy if one of these topics has a write fence on the destination that no mirror
-/// tracks.
-fn fence_remedy(
+/// Returns the remedy if a write fence among the destination's `unrecorded` ACLs keeps these
+/// applications out.
+fn fence_remedy<'r>(
     facts: &MirrorFacts<'_>,
-    topics: &[String],
-    is_unrecorded: impl Fn(&AclRule) -> bool,
+    refused: &MissingAccess,
+    unrecorded: impl Iterator<Item = &'r AclRule>,
 ) -> Option<String> {
-    let is_fenced = |topic: &&String| is_unrecorded(&read_only::rule(&topic.as_str().into()));
-    let fenced: Vec<_> = topics.iter().filter(is_fenced).collect();
-    let first_topics = fenced.chunks(TOPICS_IN_COMMAND).next()?;
+    let mut fences = Vec::from_iter(unrecorded.filter(|rule| {
+        let is_refused =
+            &*rule.principal == EVERYBODY || refused.principals.contains(&rule.principal);
+        is_refused && refused.topics.contains(&rule.resource_name) && is_denial(rule)
+    }));
+    let topics = BTreeSet::from_iter(fences.iter().map(|rule| &rule.resource_name));
+    let last_named = topics.iter().take(TOPICS_IN_COMMAND).next_back()?;
+    fences.retain(|rule| rule.resource_name <= **last_named);
 
-    let command = facts.destination.tools.allow_writes_to_each(first_topics);
+    let commands = facts.destination.tools.remove_acls(fences).join("; ");
     Some(format!(
-        "an ACL that no mirror manages denies Write to all users; remove it: {command}{}",
-        rest_notice(fenced.len())
+        "an ACL that no mirror manages denies Write; remove it: {commands}{}",
+        rest_notice(topics.len())
     ))
 }
 
@@ -699,7 +702,7 @@ mod tests {
     }
 
     fn fence() -> AclRule {
-        read_only::rule(&"orders".into())
+        truemirror_domain::topics::read_only::rule(&"orders".into())
     }
 
     fn may_write(user: &str) -> AclRule {

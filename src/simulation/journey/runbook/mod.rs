@@ -26,6 +26,8 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 use truemirror_cli::operate::OperateError;
+use truemirror_domain::access::acls::AclRule;
+use truemirror_domain::topics::write_fence::is_denial;
 use truemirror_domain::types::TopicPartition;
 
 use super::announcements::Announcements;
@@ -36,6 +38,7 @@ use super::promises::MirroredClusters;
 use super::statements::{WAITING_STOP, has_stopped};
 use super::true_loss::ExpectedRecords;
 use super::world::{Events, World, abort_open_transactions};
+use crate::bystander::change_acls_as_printed;
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::kafka::Kafka;
 
@@ -69,6 +72,17 @@ enum Losses {
 
 /// A mirror with the processes that run it.
 type Mirror = RefCell<Deployment>;
+
+/// True for a denial on a mirrored topic. The bystander has denials of the same shape.
+fn is_fence(rule: &AclRule) -> bool {
+    is_denial(rule) && rule.resource_name.starts_with('t')
+}
+
+fn fence_acls(cluster: &Kafka) -> BTreeSet<AclRule> {
+    let mut acls = cluster.state().acls.clone();
+    acls.retain(is_fence);
+    acls
+}
 
 /// Returns the message in a row of `describe --json` that says why the partition fails or waits.
 fn reason(row: &Value) -> &str {
@@ -539,9 +553,29 @@ impl<'w> Operator<'w> {
                 self.check(mirror, |clusters| clusters.has_equal_offsets())
             })
             .await;
+            self.remove_forgotten_fence(mirror).await;
         }
         self.assert_nothing_is_lost();
         self.world.events.set(events);
+    }
+
+    /// truemirror cannot tell a fence that it has forgotten from the ACLs of an administrator. The
+    /// operator removes only those of its ACLs for which `status` prints the command.
+    async fn remove_forgotten_fence(&self, mirror: &Mirror) {
+        let forgotten = std::mem::take(&mut mirror.borrow_mut().forgotten_fence);
+        if forgotten.is_empty() {
+            return;
+        }
+
+        let has_verdict = |status: &Outcome| status.result.is_ok();
+        let status = self.repeat_command(mirror, "status", has_verdict).await;
+        let mut kept = forgotten.clone();
+        change_acls_as_printed(&status.output, &mut kept);
+
+        let removed = &forgotten - &kept;
+        info!(?removed, "the operator removes a forgotten fence");
+        let destination = mirror.borrow().destination.clone();
+        destination.change(|state| state.acls.retain(|rule| !removed.contains(rule)));
     }
 
     /// Moves the applications to the end of the chain. Ends when all clusters work and all mirrors
@@ -696,6 +730,7 @@ impl<'w> Operator<'w> {
                     beside.borrow_mut().is_installed = false;
                     beside.borrow_mut().has_stopped_topics = false;
                     self.world.wipe(&source);
+                    beside.borrow_mut().forgotten_fence = fence_acls(&source);
                 }
                 1 | 2 => self.world.lose_tail(&source),
                 _ => {}

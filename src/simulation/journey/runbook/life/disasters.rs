@@ -10,23 +10,16 @@ use std::collections::BTreeMap;
 use tokio::time::sleep;
 use tracing::info;
 use truemirror_cli::operate::OperateError;
-use truemirror_domain::access::acls::AclRule;
-use truemirror_domain::topics::write_fence::is_denial;
 use truemirror_domain::types::TopicPartition;
 
 use super::retention::retention_ms;
 use super::{Life, pause};
 use crate::chance::{below, chance, millis_below, one_of};
 use crate::journey::deployment::Outcome;
-use crate::journey::runbook::restart;
+use crate::journey::runbook::{fence_acls, is_fence, restart};
 use crate::journey::statements::{WAITING_STOP, has_stopped, left_read_only};
 use crate::kafka::{APPLICATIONS, Configs};
 use crate::network::{self, Cut};
-
-/// True for a denial on a mirrored topic. The bystander has denials of the same shape.
-fn is_fence(rule: &AclRule) -> bool {
-    is_denial(rule) && rule.resource_name.starts_with('t')
-}
 
 impl Life<'_> {
     /// Kills the main cluster and fails over. The other cluster may fail too before the first one
@@ -87,9 +80,7 @@ impl Life<'_> {
             .delete_topic(&self.world.clusters[side], "__mirror_state");
         self.has_lost_state_topic.set(true);
 
-        let state = self.world.clusters[side].state();
-        let fences = state.acls.iter().filter(|rule| is_fence(rule));
-        self.forgotten_fences.borrow_mut()[side].extend(fences.cloned());
+        self.forgotten_fences.borrow_mut()[side].extend(fence_acls(&self.world.clusters[side]));
     }
 
     /// Removes the deny ACLs that truemirror has forgotten along with its state topic. It cannot
