@@ -6,13 +6,16 @@
 use std::slice::from_ref;
 use std::sync::Arc;
 
+use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::topics::configs::to_be_held;
 use truemirror_domain::topics::rescue::RESCUE_PREFIX;
 use truemirror_kafka::admin::permissions::{
     DESCRIBE_CONFIGS, Operation, READ, WRITE, allowed, missing,
 };
-use truemirror_kafka::admin::{Configs, describe_configs, effective, to_be_copied, topic_configs};
+use truemirror_kafka::admin::{
+    Configs, describe_topic_configs, effective, to_be_copied, topic_configs,
+};
 use truemirror_kafka::offsets::transactions::{Listing, listing};
 use truemirror_rescue::RescueTopic;
 
@@ -165,17 +168,11 @@ impl Subject<'_> {
     async fn read_configs(&self, side: Side) -> Result<Configs, Unknown> {
         let connection = self.connection(side).await?;
         let timeout = self.settings.request_timeout;
-        let response = describe_configs(&connection, from_ref(self.name), timeout).await;
-
-        let topic = Arc::clone(self.name);
-        match response.map_err(Unknown::of)?.pop() {
-            Some((_, Ok(configs))) => Ok(configs),
-            Some((_, Err(refusal))) => Err(Unknown::ConfigsRefused {
-                side,
-                topic,
-                refusal: refusal.to_string(),
-            }),
-            None => Err(Unknown::ConfigsMissing { side, topic }),
-        }
+        let configs = describe_topic_configs(&connection, self.name, timeout).await;
+        configs.map_err(|error| Unknown::Configs {
+            side,
+            topic: Arc::clone(self.name),
+            cause: chain(&error).to_string(),
+        })
     }
 }

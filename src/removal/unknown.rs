@@ -43,15 +43,12 @@ pub enum Unknown {
         partition: TopicPartition,
     },
 
-    #[error("cannot read the configs of {topic} on the {side}: {refusal}")]
-    ConfigsRefused {
+    #[error("cannot read the configs of {topic} on the {side}: {cause}")]
+    Configs {
         side: Side,
         topic: Arc<str>,
-        refusal: String,
+        cause: String,
     },
-
-    #[error("cannot read the configs of {topic} on the {side}")]
-    ConfigsMissing { side: Side, topic: Arc<str> },
 
     /// The preview has taken longer than its caller waits. The limit is in words, such as `30s`.
     #[error("it did not complete within {time_limit}")]

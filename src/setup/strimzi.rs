@@ -18,9 +18,6 @@ use truemirror_preflight::mirrors::{UnknownMirror, selected};
 use truemirror_preflight::survey::{self, Connected, connect};
 use truemirror_terminal::arguments::ConfigArgs;
 
-/// The number of topics in one DescribeConfigs request.
-const DESCRIBED_AT_ONCE: usize = 100;
-
 /// Arguments of `strimzi`.
 #[derive(Debug, Args)]
 pub struct StrimziArgs {
@@ -81,22 +78,20 @@ async fn stopped_configs(
 
     let names: Vec<Arc<str>> = restored.keys().cloned().collect();
     let connection = destination.any().await.map_err(|error| error.text)?;
-    let mut topics = BTreeMap::new();
-    for names in names.chunks(DESCRIBED_AT_ONCE) {
-        let described = describe_configs(&connection, names, destination.time_limit).await;
-        let described = described.map_err(|error| chain(&error).to_string())?;
+    let described = describe_configs(&connection, &names, destination.time_limit).await;
+    let described = described.map_err(|error| chain(&error).to_string())?;
 
-        for (topic, configs) in described {
-            let configs = configs.map_err(|refusal| format!("topic {topic}: {refusal}"))?;
-            let mut own = topic_configs(&configs).own;
-            for (key, value) in restored.get(&topic).into_iter().flatten().cloned() {
-                match value {
-                    Some(value) => own.insert(key, value),
-                    None => own.remove(&key),
-                };
-            }
-            topics.insert(topic, own);
+    let mut topics = BTreeMap::new();
+    for (topic, configs) in described {
+        let configs = configs.map_err(|refusal| format!("topic {topic}: {refusal}"))?;
+        let mut own = topic_configs(&configs).own;
+        for (key, value) in restored.get(&topic).into_iter().flatten().cloned() {
+            match value {
+                Some(value) => own.insert(key, value),
+                None => own.remove(&key),
+            };
         }
+        topics.insert(topic, own);
     }
     Ok(topics)
 }

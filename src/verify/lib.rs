@@ -57,9 +57,6 @@ pub use self::surplus::{NoSurplus, Surplus};
 /// response of about 1 MiB from both clusters.
 pub const PARTITIONS_AT_ONCE: usize = 16;
 
-/// The maximum number of topics in one DescribeConfigs request.
-const CONFIGS_AT_ONCE: usize = 200;
-
 /// How to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerifyOptions {
@@ -358,15 +355,12 @@ async fn compacted_topics(
     let mut compacted = BTreeMap::new();
     let mut notes = Vec::new();
     for cluster in [source, destination] {
-        for names in topics.chunks(CONFIGS_AT_ONCE) {
-            if let Err(error) = add_compacted(cluster, names, options, &mut compacted).await {
-                notes.push(format!(
-                    "the {} did not return the configs of {} topics ({error}); truemirror treats \
-                     them as not compacted, unless the other side shows that they are",
-                    cluster.side(),
-                    names.len()
-                ));
-            }
+        if let Err(error) = add_compacted(cluster, topics, options, &mut compacted).await {
+            notes.push(format!(
+                "the {} did not return the configs of all topics ({error}); truemirror treats the \
+                 others as not compacted, unless the other side shows that they are",
+                cluster.side()
+            ));
         }
     }
     (compacted, notes)

@@ -1,11 +1,13 @@
 //! The requests that describe and alter topic and broker configs, and helpers that interpret the
-//! results. Each function sends one request on the given connection, because a caller may need the
-//! configs as one particular broker sees them. Retries are up to the caller.
+//! results. Each function uses the given connection, because a caller may need the configs as one
+//! particular broker sees them. Retries are up to the caller.
 
 use std::collections::BTreeMap;
+use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt, TryStreamExt, stream};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -25,6 +27,15 @@ use crate::network::connection::{Connection, RequestError};
 const TOPIC: i8 = 2;
 /// `ConfigResource.Type.BROKER`.
 const BROKER: i8 = 4;
+
+/// The resources in one DescribeConfigs request. A broker needs about 0.1 s for so many topics.
+const DESCRIBED_AT_ONCE: usize = 200;
+
+/// So many of these requests share a round trip. The other users of the connection wait for them.
+const REQUESTS_IN_FLIGHT: usize = 4;
+
+/// The configs of each resource in a response, or the broker's reason to withhold them.
+type DescribedConfigs = Vec<(Arc<str>, Result<Configs, Refusal>)>;
 
 /// `AlterConfigOp.OpType`.
 const SET: i8 = 0;
@@ -192,7 +203,30 @@ pub async fn describe(
     names: &[Arc<str>],
     keys: Option<&[&str]>,
     timeout: Duration,
-) -> Result<Vec<(Arc<str>, Result<Configs, Refusal>)>, RequestError> {
+) -> Result<DescribedConfigs, RequestError> {
+    let mut requests = Vec::new();
+    for names in names.chunks(DESCRIBED_AT_ONCE) {
+        requests.push(describe_in_one_request(
+            connection,
+            resource_type,
+            names,
+            keys,
+            timeout,
+        ));
+    }
+    stream::iter(requests)
+        .buffered(REQUESTS_IN_FLIGHT)
+        .try_concat()
+        .await
+}
+
+async fn describe_in_one_request(
+    connection: &Connection,
+    resource_type: i8,
+    names: &[Arc<str>],
+    keys: Option<&[&str]>,
+    timeout: Duration,
+) -> Result<DescribedConfigs, RequestError> {
     let keys: Option<Vec<_>> = keys.map(|keys| keys.iter().map(|key| text(key)).collect());
     let resources = names.iter().map(|name| {
         DescribeConfigsResource::default()
@@ -232,7 +266,7 @@ pub async fn describe_configs(
     connection: &Connection,
     topics: &[Arc<str>],
     timeout: Duration,
-) -> Result<Vec<(Arc<str>, Result<Configs, Refusal>)>, RequestError> {
+) -> Result<DescribedConfigs, RequestError> {
     describe(connection, TOPIC, topics, None, timeout).await
 }
 
@@ -246,7 +280,7 @@ pub async fn describe_some_configs(
     topics: &[Arc<str>],
     keys: &[&str],
     timeout: Duration,
-) -> Result<Vec<(Arc<str>, Result<Configs, Refusal>)>, RequestError> {
+) -> Result<DescribedConfigs, RequestError> {
     describe(connection, TOPIC, topics, Some(keys), timeout).await
 }
 
@@ -260,14 +294,32 @@ pub async fn describe_broker_configs(
     broker: BrokerId,
     timeout: Duration,
 ) -> Result<Configs, AdminError> {
-    const API: &str = "DescribeConfigs";
-    let name: Arc<str> = broker.to_string().into();
-    let results = describe(connection, BROKER, &[Arc::clone(&name)], None, timeout).await?;
+    describe_one(connection, BROKER, &broker.to_string().into(), timeout).await
+}
 
-    let mut results = results.into_iter();
-    let result = results.find(|(resource, _)| *resource == name);
-    let (_, configs) = result.ok_or_else(|| left_out(API, &name))?;
-    configs.map_err(|refusal| refused(API, &name, refusal))
+/// Reads all effective configs of one topic.
+///
+/// # Errors
+/// See [`AdminError`].
+pub async fn describe_topic_configs(
+    connection: &Connection,
+    topic: &Arc<str>,
+    timeout: Duration,
+) -> Result<Configs, AdminError> {
+    describe_one(connection, TOPIC, topic, timeout).await
+}
+
+async fn describe_one(
+    connection: &Connection,
+    resource_type: i8,
+    name: &Arc<str>,
+    timeout: Duration,
+) -> Result<Configs, AdminError> {
+    const API: &str = "DescribeConfigs";
+    let results = describe(connection, resource_type, from_ref(name), None, timeout).await?;
+    let result = results.into_iter().find(|(resource, _)| resource == name);
+    let (_, configs) = result.ok_or_else(|| left_out(API, name))?;
+    configs.map_err(|refusal| refused(API, name, refusal))
 }
 
 /// Sets the named configs and leaves all others unchanged. `None` reverts a config to the broker's

@@ -45,11 +45,11 @@ use truemirror_wire::api::admin::text;
 pub(crate) use self::configs::alter_configs;
 pub use self::configs::{
     AlterMode, ConfigEntry, ConfigSource, Configs, alter_topic_configs, default_values, describe,
-    describe_broker_configs, describe_configs, describe_some_configs, effective, to_be_copied,
-    topic_configs, validate_topic_configs, with_defaults_of,
+    describe_broker_configs, describe_configs, describe_some_configs, describe_topic_configs,
+    effective, to_be_copied, topic_configs, validate_topic_configs, with_defaults_of,
 };
 pub use self::errors::{AdminError, Refusal, is_retriable_admin_error, outcome};
-pub(crate) use self::errors::{ensure_accepted, left_out, refused};
+pub(crate) use self::errors::{ensure_accepted, left_out};
 pub use self::topics::{
     Creatable, NewTopic, creatable_topic, create_partitions, create_topic, create_topics,
     delete_topic,

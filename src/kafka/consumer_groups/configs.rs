@@ -27,9 +27,6 @@ const SET_FOR_GROUP: ConfigSource = ConfigSource(8);
 /// came with the same release.
 const DESCRIBE_GROUPS_OF_KAFKA_4: i16 = 6;
 
-/// The maximum number of groups in one request. The response has every config of every group.
-const GROUPS_AT_ONCE: usize = 100;
-
 /// The configs that are explicitly set for each group, or the broker's error.
 pub type GroupConfigs = BTreeMap<Arc<str>, Result<Values, Refusal>>;
 
@@ -129,14 +126,11 @@ async fn read_own_configs(
     groups: &[Arc<str>],
     timeout: Duration,
 ) -> Result<GroupConfigs, RequestError> {
-    let mut own_configs = GroupConfigs::new();
-    for groups in groups.chunks(GROUPS_AT_ONCE) {
-        let described = describe(connection, GROUP, groups, None, timeout).await?;
-        for (group, configs) in described {
-            own_configs.insert(group, configs.map(own_values));
-        }
-    }
-    Ok(own_configs)
+    let described = describe(connection, GROUP, groups, None, timeout).await?;
+    let own = described.into_iter();
+    Ok(own
+        .map(|(group, configs)| (group, configs.map(own_values)))
+        .collect())
 }
 
 fn own_values(configs: Configs) -> Values {

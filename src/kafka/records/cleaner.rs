@@ -6,7 +6,6 @@
 //! configs of a stage, and whether a replica still contains a filler.
 
 use std::ops::Range;
-use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::fill::FillStage;
 use truemirror_domain::partition::ROLL_MS;
 use truemirror_domain::topics::cleaning::{
-    KEYS, POLICY, cleaner_fault, compaction_lag_ms, is_in_force, stage_configs,
+    POLICY, cleaner_fault, compaction_lag_ms, is_in_force, stage_configs,
 };
 use truemirror_domain::topics::desired::ConfigChange;
 use truemirror_domain::types::{BatchHeader, BrokerId, TopicId, TopicPartition};
@@ -25,12 +24,12 @@ use truemirror_wire::fillers::is_filler;
 use truemirror_wire::records::{Records, RecordsError};
 
 use crate::admin::{
-    AdminError, Configs, describe_broker_configs, describe_some_configs, effective,
-    is_retriable_admin_error, left_out, refused, topic_configs, validate_topic_configs,
+    AdminError, Configs, describe_broker_configs, describe_topic_configs, effective,
+    is_retriable_admin_error, topic_configs, validate_topic_configs,
 };
 use crate::cluster::{Cluster, Lane};
 use crate::network::connection::Connection;
-use crate::network::errors::{ConnectError, RequestError};
+use crate::network::errors::ConnectError;
 use crate::offsets::times::{LookUpError, latest_time};
 use crate::records::replica::{Replica, ReplicaError};
 
@@ -63,8 +62,6 @@ pub enum CleanerError {
         broker: BrokerId,
         cause: ConnectError,
     },
-    #[error("{}", chain(.0))]
-    Request(RequestError),
     #[error("{}", chain(.0))]
     Admin(AdminError),
     #[error("{0}")]
@@ -248,15 +245,8 @@ async fn read_topic_configs(
     topic: &Arc<str>,
     timeout: Duration,
 ) -> Result<Configs, CleanerError> {
-    let response = describe_some_configs(connection, from_ref(topic), &KEYS, timeout).await;
-    let mut results = response.map_err(CleanerError::Request)?;
-
-    let subject = format!("topic {topic}");
-    Err(CleanerError::Admin(match results.pop() {
-        Some((_, Ok(configs))) => return Ok(configs),
-        Some((_, Err(refusal))) => refused("DescribeConfigs", &subject, refusal),
-        None => left_out("DescribeConfigs", &subject),
-    }))
+    let configs = describe_topic_configs(connection, topic, timeout).await;
+    configs.map_err(CleanerError::Admin)
 }
 
 /// Reads `range` of the replica at `broker` up to its first filler.

@@ -1,10 +1,11 @@
 //! Finds the topic config defaults of the destination's brokers for `check` and `plan`, in the same
 //! way as `run` but without creating a topic.
 
-use std::slice::from_ref;
 use std::sync::Arc;
 
-use truemirror_kafka::admin::{ConfigEntry, Configs, NewTopic, creatable_topic, describe_configs};
+use truemirror_kafka::admin::{
+    ConfigEntry, Configs, NewTopic, creatable_topic, describe_topic_configs,
+};
 
 use super::MirrorClusters;
 use super::state::in_force;
@@ -20,9 +21,7 @@ pub(super) async fn destination_defaults(clusters: &MirrorClusters<'_>) -> Optio
     let connection = destination.controller().await.ok()?;
 
     if destination.listing.topics.contains_key(&name) {
-        let described =
-            describe_configs(&connection, from_ref(&name), destination.time_limit).await;
-        let (_, configs) = described.ok()?.pop()?;
+        let configs = describe_topic_configs(&connection, &name, destination.time_limit).await;
         return configs.ok();
     }
 

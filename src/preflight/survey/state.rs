@@ -14,7 +14,7 @@ use truemirror_host::boxed;
 use truemirror_kafka::admin::negotiation::{AcceptedTopic, WantedTopic};
 use truemirror_kafka::admin::new_topics::POLICY_ADVICE;
 use truemirror_kafka::admin::permissions::{DESCRIBE, OWN_STATE_TOPIC, READ, operation_names};
-use truemirror_kafka::admin::{Configs, describe_configs};
+use truemirror_kafka::admin::{Configs, describe_topic_configs};
 use truemirror_kafka::cluster::grants::Kind;
 use truemirror_readiness::Finding;
 use truemirror_wire::error_code::ErrorCode;
@@ -86,9 +86,8 @@ pub(crate) async fn errors(
 
     let configs = async {
         let connection = destination.any().await.ok()?;
-        let names = [Arc::clone(&name)];
-        let described = describe_configs(&connection, &names, destination.time_limit).await;
-        described.ok()?.into_iter().next()?.1.ok()
+        let configs = describe_topic_configs(&connection, &name, destination.time_limit).await;
+        configs.ok()
     };
     let configs = configs.await.unwrap_or_default();
     for (key, needed, actual) in unfit_configs(|key| configs.get(key)?.value.clone()) {

@@ -41,9 +41,6 @@ use super::defaults::destination_defaults;
 use super::restoration::{CopyConfigs, configs_of_new};
 use super::{Connected, MirrorClusters, blocker, unread};
 
-/// The number of topics in one DescribeConfigs request.
-const DESCRIBED_AT_ONCE: usize = 100;
-
 /// Creations that are validated at the same time.
 pub(crate) const VALIDATED_AT_ONCE: usize = 4;
 
@@ -539,32 +536,35 @@ pub(crate) fn count(topic: &TopicMetadata) -> i32 {
 pub(super) type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, Finding>>;
 
 pub(crate) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Described {
-    let mut by_topic = Described::new();
-    for chunk in names.chunks(DESCRIBED_AT_ONCE) {
-        let responses = async {
-            let connection = connected.any().await?;
-            let responses = describe_configs(&connection, chunk, connected.time_limit).await;
-            responses.map_err(|error| unread(&error))
-        };
-        match responses.await {
-            Ok(responses) => by_topic.extend(responses.into_iter().map(|(name, configs)| {
-                let configs = configs.map_err(|refusal| {
-                    let text = format!("DescribeConfigs: {refusal}");
-                    if refusal.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
-                        connected.denied(text, &["DescribeConfigs"], &["--topic", &name])
-                    } else {
-                        blocker(Code::NotChecked, text, connected.see_log())
-                    }
-                });
-                (name, configs)
-            })),
-            Err(error) => {
-                let unknown = |name| (Arc::clone(name), Err(error.clone()));
-                by_topic.extend(chunk.iter().map(unknown));
-            }
-        }
+    if names.is_empty() {
+        return Described::new();
     }
-    by_topic
+
+    let describing = async {
+        let connection = connected.any().await?;
+        let described = describe_configs(&connection, names, connected.time_limit).await;
+        described.map_err(|error| unread(&error))
+    };
+    let described = match describing.await {
+        Ok(described) => described,
+        Err(error) => {
+            let unknown = |name| (Arc::clone(name), Err(error.clone()));
+            return names.iter().map(unknown).collect();
+        }
+    };
+
+    let by_topic = described.into_iter().map(|(name, configs)| {
+        let configs = configs.map_err(|refusal| {
+            let text = format!("DescribeConfigs: {refusal}");
+            if refusal.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
+                connected.denied(text, &["DescribeConfigs"], &["--topic", &name])
+            } else {
+                blocker(Code::NotChecked, text, connected.see_log())
+            }
+        });
+        (name, configs)
+    });
+    by_topic.collect()
 }
 
 fn described<'d, C>(

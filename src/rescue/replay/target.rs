@@ -9,7 +9,7 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::replay::expiry::Retention;
 use truemirror_domain::topics::desired::tombstones_kept;
 use truemirror_kafka::admin::permissions::{DESCRIBE_CONFIGS, READ, WRITE, allowed, missing};
-use truemirror_kafka::admin::{describe_configs, effective};
+use truemirror_kafka::admin::{describe_topic_configs, effective};
 use truemirror_kafka::cluster::Lane;
 
 use super::error::ReplayError;
@@ -39,10 +39,7 @@ pub(super) async fn inspect(target: &ClusterTopic) -> Result<TargetConfigs, Repl
         }
     }
 
-    let described = describe_configs(&connection, topics, timeout).await;
-    let Some((_, configs)) = described.map_err(undescribed)?.pop() else {
-        return Err(ReplayError::Undescribed("the response is empty".to_owned()));
-    };
+    let configs = describe_topic_configs(&connection, &target.topic, timeout).await;
     let values = effective(&configs.map_err(undescribed)?);
     let timestamp_type = values.get("message.timestamp.type");
     Ok(TargetConfigs {

@@ -36,9 +36,6 @@ const OBSERVE_EVERY: Duration = Duration::from_secs(1);
 /// The minimum pause between two reads of the stages.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The maximum number of topics that are described in one request.
-const TOPICS_AT_ONCE: usize = 200;
-
 /// A topic that is in a stage of a bulk fill, or still has the configs of such a stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct FillState {
@@ -220,27 +217,23 @@ impl FillConfigs {
         let names: Vec<Arc<str>> = topics.keys().cloned().collect();
         let limit = self.context.request_timeout;
         let mut differing = Vec::new();
-        for names in names.chunks(TOPICS_AT_ONCE) {
-            let described = describe_some_configs(connection, names, &KEYS, limit).await;
-            for (topic, configs) in described.map_err(message)? {
-                match (topics.get(&topic), configs) {
-                    (Some(filled), Ok(configs)) => {
-                        let own = topic_configs(&configs).own;
-                        if !is_recorded(&filled.restored)
-                            || !changes(filled.stage, &own, &filled.restored).is_empty()
-                        {
-                            differing.push(FillTopic {
-                                name: topic,
-                                destination_topic_id: filled.topic_id,
-                                own,
-                            });
-                        }
+        let described = describe_some_configs(connection, &names, &KEYS, limit).await;
+        for (topic, configs) in described.map_err(message)? {
+            match (topics.get(&topic), configs) {
+                (Some(filled), Ok(configs)) => {
+                    let own = topic_configs(&configs).own;
+                    if !is_recorded(&filled.restored)
+                        || !changes(filled.stage, &own, &filled.restored).is_empty()
+                    {
+                        differing.push(FillTopic {
+                            name: topic,
+                            destination_topic_id: filled.topic_id,
+                            own,
+                        });
                     }
-                    (Some(_), Err(refusal)) => {
-                        self.log_refusal(&topic, "DescribeConfigs", &refusal)
-                    }
-                    (None, _) => {}
                 }
+                (Some(_), Err(refusal)) => self.log_refusal(&topic, "DescribeConfigs", &refusal),
+                (None, _) => {}
             }
         }
 

@@ -20,7 +20,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
 use truemirror_config::NamePatterns;
 use truemirror_coordinator::{Handle, Unavailable};
 use truemirror_domain::backoff::Backoff;
@@ -49,9 +48,6 @@ const PROPAGATION_TIME: Duration = Duration::from_secs(5);
 /// A broker applies changes much more slowly than the controller accepts them. It gets this much
 /// more time for each topic.
 const PROPAGATION_TIME_PER_TOPIC: Duration = Duration::from_millis(20);
-
-/// The DescribeConfigs requests in flight, so that each does not cost a round trip.
-const DESCRIBED_AT_ONCE: usize = 10;
 
 /// How many topics are sampled to see whether a broker has caught up with all changes.
 const WATCHED_TOPICS: usize = 10;
@@ -340,26 +336,10 @@ impl FinalChanges {
         all_keys.extend(keys.iter().map(|key| &**key));
         let all_keys = Vec::from_iter(all_keys);
 
-        let mut requests = Vec::new();
-        for names in topics.chunks(TOPICS_AT_ONCE) {
-            requests.push(describe_some_configs(
-                &self.connection,
-                names,
-                &all_keys,
-                self.timeout,
-            ));
-        }
-
-        let mut described = BTreeMap::new();
-        let mut responses = stream::iter(requests).buffered(DESCRIBED_AT_ONCE);
-        while let Some(results) = responses.next().await {
-            described.extend(
-                results?
-                    .into_iter()
-                    .filter_map(|(topic, configs)| Some((topic, configs.ok()?))),
-            );
-        }
-        Ok(described)
+        let described = describe_some_configs(&self.connection, topics, &all_keys, self.timeout);
+        let described = described.await?.into_iter();
+        let readable = described.filter_map(|(topic, configs)| Some((topic, configs.ok()?)));
+        Ok(readable.collect())
     }
 }
 

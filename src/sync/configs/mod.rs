@@ -349,17 +349,18 @@ impl ConfigCopy {
         self.next_watched += WATCHED_AT_ONCE;
         let names: Vec<Arc<str>> = held.skip(first).take(WATCHED_AT_ONCE).cloned().collect();
 
-        for names in names.chunks(TOPICS_AT_ONCE) {
-            let connection = self.context.destination.any(Lane::Control).await;
-            let connection = connection.map_err(unreached)?;
-            let limit = self.context.request_timeout;
-            let described =
-                describe_some_configs(&connection, names, &RETENTION_LIMITS, limit).await;
-            for (topic, configs) in described.map_err(unreached)? {
-                if configs.is_ok_and(|configs| self.check_expiry(&topic, &effective(&configs))) {
-                    // If the queue is full, the next check repeats the request.
-                    self.hold.try_send(topic).ok();
-                }
+        if names.is_empty() {
+            return Ok(());
+        }
+
+        let connection = self.context.destination.any(Lane::Control).await;
+        let connection = connection.map_err(unreached)?;
+        let limit = self.context.request_timeout;
+        let described = describe_some_configs(&connection, &names, &RETENTION_LIMITS, limit).await;
+        for (topic, configs) in described.map_err(unreached)? {
+            if configs.is_ok_and(|configs| self.check_expiry(&topic, &effective(&configs))) {
+                // If the queue is full, the next check repeats the request.
+                self.hold.try_send(topic).ok();
             }
         }
         Ok(())
