@@ -38,9 +38,8 @@ use truemirror_domain::error_chain::chain;
 use truemirror_domain::records::align::CommonRecords;
 use truemirror_domain::side::BySide;
 use truemirror_domain::types::{TopicId, TopicPartition};
-use truemirror_kafka::admin::{AdminError, Refusal, describe_some_configs, effective};
+use truemirror_kafka::admin::{describe_some_configs, effective};
 use truemirror_kafka::cluster::{Cluster, ClusterError, Lane, Metadata, Topics};
-use truemirror_kafka::network::errors::ConnectError;
 use truemirror_kafka::offsets::log_ends::EndsError;
 use truemirror_kafka::records::prefetch::{PREFETCHED_AT_ONCE, prefetch};
 
@@ -51,6 +50,7 @@ pub use self::report::{Difference, LogRange, Outcome, PartitionReport, VerifyRep
 pub use self::sample::Sample;
 pub use self::sides::{BothTopics, Sides, Unread};
 pub use self::surplus::{NoSurplus, Surplus};
+use self::times::compare_times;
 
 /// How many partitions of one topic are read at the same time when diverged records are previewed,
 /// saved to a rescue topic, or removed. Each partition needs some dozen round trips, and holds a
@@ -260,6 +260,7 @@ pub async fn verify(
     // A dropped set aborts its tasks, so they end with this function.
     let mut running = JoinSet::new();
     let mut prefetched = Vec::new().into_iter();
+    let mut compared = Vec::new();
     loop {
         while running.len() < options.parallel.max(1) {
             if prefetched.len() == 0 {
@@ -271,9 +272,19 @@ pub async fn verify(
         let Some(done) = running.join_next().await else {
             break;
         };
-        report.partitions.push(done?);
+        compared.push(done?);
         Progress::add(&progress.partitions_done, 1);
     }
+
+    let clusters = BySide {
+        source,
+        destination,
+    };
+    for together in compared.chunks_mut(PREFETCHED_AT_ONCE) {
+        compare_times(clusters, options.request_timeout, together).await;
+    }
+    let reports = compared.into_iter().map(|(report, _)| report);
+    report.partitions.extend(reports);
 
     report
         .partitions
@@ -366,26 +377,15 @@ async fn compacted_topics(
     (compacted, notes)
 }
 
-/// Why a cluster does not show the configs of topics.
-#[derive(Debug, thiserror::Error)]
-enum ConfigsError {
-    #[error("{}", chain(.0))]
-    Connect(ConnectError),
-    #[error("{}", chain(.0))]
-    Request(AdminError),
-    #[error("{topic}: {refusal}")]
-    Refused { topic: Arc<str>, refusal: Refusal },
-}
-
-/// Adds the topics that `cluster` compacts.
+/// Adds the topics that `cluster` compacts. The error says why it does not show all configs.
 async fn add_compacted(
     cluster: &Cluster,
     names: &[Arc<str>],
     options: &VerifyOptions,
     compacted: &mut BTreeMap<Arc<str>, Guarantees>,
-) -> Result<(), ConfigsError> {
+) -> Result<(), String> {
     let connection = cluster.any(Lane::Control).await;
-    let connection = connection.map_err(ConfigsError::Connect)?;
+    let connection = connection.map_err(|error| chain(&error).to_string())?;
     let responses = describe_some_configs(
         &connection,
         names,
@@ -393,7 +393,7 @@ async fn add_compacted(
         options.request_timeout,
     )
     .await;
-    let responses = responses.map_err(|error| ConfigsError::Request(error.into()))?;
+    let responses = responses.map_err(|error| chain(&error).to_string())?;
 
     let mut refused = None;
     for (topic, configs) in responses {
@@ -405,7 +405,7 @@ async fn add_compacted(
                     compacted.insert(topic, Guarantees::of(&effective(&configs)));
                 }
             }
-            Err(refusal) => refused = Some(ConfigsError::Refused { topic, refusal }),
+            Err(refusal) => refused = Some(format!("{topic}: {refusal}")),
         }
     }
     refused.map_or(Ok(()), Err)

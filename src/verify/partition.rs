@@ -18,6 +18,7 @@ use super::guarantees::Guarantees;
 use super::pass::{Counted, MISSING, Pass, SURPLUS};
 use super::report::{Difference, LogRange, Outcome, PartitionReport};
 use super::sides::{Sides, Unread};
+use super::times::Probes;
 use crate::comparer::Comparer;
 
 /// How often a comparison may begin again because retention has removed the first offsets.
@@ -159,15 +160,16 @@ impl PartitionCheck {
         (range.start < range.end).then_some((logs, range.start))
     }
 
-    /// Compares the partition. A read error is reported as the outcome.
-    pub(super) async fn run(mut self) -> PartitionReport {
+    /// Compares the records of the partition. A read error is reported as the outcome. Also returns
+    /// the records whose timestamps are worth a lookup.
+    pub(super) async fn run(mut self) -> (PartitionReport, Probes) {
         let unreadable = |unread: &Unread| Outcome::Unreadable {
             reason: chain(unread).to_string(),
         };
 
         let planned = self.offsets();
         let mut restarts = 0;
-        let mut report = loop {
+        let (mut report, probes) = loop {
             let BySide {
                 source,
                 destination,
@@ -178,9 +180,9 @@ impl PartitionCheck {
 
             let mut counted = Counted::new(&self.progress);
             match self.compare(&mut report, &mut counted).await {
-                Ok(()) => {
+                Ok(probes) => {
                     counted.keep(planned);
-                    break report;
+                    break (report, probes);
                 }
                 Err(unread) if is_trimmed(&unread) && restarts < RESTARTS => {
                     drop(counted);
@@ -190,14 +192,14 @@ impl PartitionCheck {
                         Err(error) => {
                             let reason = error.to_string();
                             report.outcome = Outcome::Unreadable { reason };
-                            break report;
+                            break (report, Probes::default());
                         }
                     }
                 }
                 Err(unread) => {
                     counted.keep(planned);
                     report.outcome = unreadable(&unread);
-                    break report;
+                    break (report, Probes::default());
                 }
             }
         };
@@ -221,14 +223,14 @@ impl PartitionCheck {
                  transaction is open"
             ));
         }
-        report
+        (report, probes)
     }
 
     async fn compare(
         &self,
         report: &mut PartitionReport,
         counted: &mut Counted<'_>,
-    ) -> Result<(), Unread> {
+    ) -> Result<Probes, Unread> {
         let plan = self.plan();
         let sides = &self.sides;
         let mut comparer = Comparer::compacted_below(self.compacted_below);
@@ -334,14 +336,7 @@ impl PartitionCheck {
             }
             None => Outcome::Equal,
         };
-
-        // Timestamp lookups are not compared in a sample. A sample is a running mirror's background
-        // check, where any difference makes the partition FAILED, and a differing lookup does not
-        // justify that.
-        if report.outcome == Outcome::Equal && self.sample.is_none() {
-            pass.probes.compare(sides, report).await;
-        }
-        Ok(())
+        Ok(pass.probes)
     }
 
     /// True if consumers can read a record from at least one of the two logs.

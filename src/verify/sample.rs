@@ -64,7 +64,9 @@ impl Sample {
             ends,
             sides,
         };
-        let report = job.clone().run().await;
+        // Timestamp lookups are not compared. Any difference in a sample makes the partition
+        // FAILED, and a differing lookup does not justify that.
+        let (report, _) = job.clone().run().await;
         if !matches!(report.outcome, Outcome::Different(_)) {
             return report;
         }
@@ -82,7 +84,7 @@ impl Sample {
             compacted_below,
             ..job
         };
-        let mut report = compacted.run().await;
+        let (mut report, _) = compacted.run().await;
         if let Outcome::Different(difference) = &report.outcome
             && difference.only_at_destination
             && difference.offset < Some(compacted_below)

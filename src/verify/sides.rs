@@ -19,7 +19,7 @@ use truemirror_kafka::records::reader::{ReadError, VisibleBatch};
 use super::bounds::TIMEOUT;
 use super::ends::{Ends, read_ends};
 use super::guarantees::Guarantees;
-use super::{ConfigsError, VerifyOptions, add_compacted};
+use super::{VerifyOptions, add_compacted};
 
 /// A log that could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -50,7 +50,7 @@ pub(super) enum SideError {
     #[error("{side}: {}", chain(.error))]
     Ends { side: Side, error: EndsError },
     #[error("the {side} does not say whether the topic is compacted: {error}")]
-    Compaction { side: Side, error: ConfigsError },
+    Compaction { side: Side, error: String },
 }
 
 /// One topic at both clusters.

@@ -28,7 +28,8 @@ use truemirror_domain::gate::Clearance;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition, by_topic};
 use truemirror_wire::api::admin::text;
 use truemirror_wire::api::list_offsets::{
-    EARLIEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    EARLIEST, ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest,
+    ListOffsetsTopic, ListOffsetsTopicResponse,
 };
 use truemirror_wire::error_code::ErrorCode;
 
@@ -106,37 +107,58 @@ pub async fn list_offsets(
         OffsetKind::LogStart => EARLIEST,
         OffsetKind::HighWatermark | OffsetKind::LastStable => -1,
     };
-    let partitions = requested.iter().map(|(name, epoch)| {
+    let queries = requested
+        .iter()
+        .map(|(name, epoch)| (name, *epoch, timestamp));
+    let request = list_request(i8::from(kind == OffsetKind::LastStable), queries);
+    let response = connection.call(&request, timeout).await?;
+
+    let offsets = listed_offsets(response.topics).map(|(name, listed)| {
+        let result = partition_result(listed.error_code, None);
+        (name, result.map(|()| listed.offset))
+    });
+    Ok(in_requested_order(
+        requested.iter().map(|(name, _)| name),
+        offsets.collect(),
+    ))
+}
+
+/// A ListOffsets request. Each query has a partition, the epoch in which the broker must lead it,
+/// and a timestamp.
+fn list_request<'p>(
+    isolation_level: i8,
+    queries: impl Iterator<Item = (&'p TopicPartition, LeaderEpoch, i64)>,
+) -> ListOffsetsRequest {
+    let partitions = queries.map(|(name, epoch, timestamp)| {
         let partition = ListOffsetsPartition {
             partition_index: name.partition,
-            current_leader_epoch: *epoch,
+            current_leader_epoch: epoch,
             timestamp,
         };
         (name, partition)
     });
-    let request = ListOffsetsRequest {
+    ListOffsetsRequest {
         replica_id: BrokerId(CONSUMER),
-        isolation_level: i8::from(kind == OffsetKind::LastStable),
+        isolation_level,
         topics: by_topic(partitions, |name, partitions| ListOffsetsTopic {
             name,
             partitions,
         }),
-    };
-
-    let response = connection.call(&request, timeout).await?;
-    let mut results = HashMap::new();
-    for topic in response.topics {
-        for partition in topic.partitions {
-            let name = TopicPartition::of(&topic.name, partition.partition_index);
-            let result = partition_result(partition.error_code, None);
-            results.insert(name, result.map(|()| partition.offset));
-        }
     }
+}
 
-    Ok(in_requested_order(
-        requested.iter().map(|(name, _)| name),
-        results,
-    ))
+fn listed_offsets(
+    topics: Vec<ListOffsetsTopicResponse>,
+) -> impl Iterator<Item = (TopicPartition, ListOffsetsPartitionResponse)> {
+    topics.into_iter().flat_map(|topic| {
+        let partitions = topic.partitions.into_iter();
+        partitions.map(move |listed| {
+            (
+                TopicPartition::of(&topic.name, listed.partition_index),
+                listed,
+            )
+        })
+    })
 }
 
 /// ListOffsets shows the log end only to a replica, which since Kafka 4.5 needs ClusterAction. But

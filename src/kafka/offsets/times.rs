@@ -1,17 +1,20 @@
-//! Looks up offsets by timestamp in one partition, like a consumer's `offsetsForTimes`. Retries are
+//! Looks up offsets by timestamp in a partition, like a consumer's `offsetsForTimes`. Retries are
 //! up to the caller.
 
+use std::collections::BTreeMap;
+use std::iter::once;
 use std::time::Duration;
 
 use truemirror_domain::error_chain::chain;
 use truemirror_domain::side::Side;
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_wire::api::list_offsets::{
-    EARLIEST, ListMaxTimestampRequest, ListOffsetsRequest, ListOffsetsTopic,
-    ListOffsetsTopicResponse, MAX_TIMESTAMP,
+    EARLIEST, ListMaxTimestampRequest, ListOffsetsRequest, ListOffsetsTopicResponse, MAX_TIMESTAMP,
 };
 use truemirror_wire::error_code::ErrorCode;
 
+use super::log_ends::by_leader;
+use super::{list_request, listed_offsets};
 use crate::cluster::{Cluster, Lane};
 use crate::network::connection::Connection;
 use crate::network::errors::{ConnectError, RequestError, is_retriable_leader_error};
@@ -77,6 +80,31 @@ pub async fn look_up(
     };
     let outcome = asking.await;
     outcome.map_err(|cause| failed(cluster, partition, cause))
+}
+
+/// Like [`look_up`] for a time from 0 on in each of many partitions, with one request for each leader.
+/// Returns the timestamp of each record that was found. Ask [`look_up`] why another one was not.
+#[truemirror_host::boxed]
+pub async fn look_up_all(
+    cluster: &Cluster,
+    times: &BTreeMap<TopicPartition, i64>,
+    timeout: Duration,
+) -> BTreeMap<TopicPartition, i64> {
+    let mut found = BTreeMap::new();
+    for (leader, led) in by_leader(cluster, &Vec::from_iter(times.keys().cloned())) {
+        let queries = led.iter();
+        let queries = queries.filter_map(|(name, epoch)| Some((name, *epoch, *times.get(name)?)));
+        let request = list_request(READ_COMMITTED, queries);
+
+        if let Ok(connection) = cluster.broker(leader, Lane::Compare).await
+            && let Ok(response) = connection.call(&request, timeout).await
+        {
+            let records = listed_offsets(response.topics)
+                .filter(|(_, listed)| listed.error_code.is_none() && listed.offset >= 0);
+            found.extend(records.map(|(name, listed)| (name, listed.timestamp)));
+        }
+    }
+    found
 }
 
 /// Like [`look_up`], but includes records of open transactions, and does not assume that "no
@@ -148,11 +176,7 @@ impl<'p> Leader<'p> {
         timestamp: i64,
         isolation_level: i8,
     ) -> Result<Option<OffsetAndTimestamp>, LookUpCause> {
-        let request = ListOffsetsRequest {
-            replica_id: BrokerId(-1),
-            isolation_level,
-            topics: self.question(timestamp),
-        };
+        let request = self.request(timestamp, isolation_level);
         let response = self.connection.call(&request, self.timeout).await;
         answer_in(response.map_err(LookUpCause::Request)?.topics)
     }
@@ -170,7 +194,7 @@ impl<'p> Leader<'p> {
         let request = ListMaxTimestampRequest {
             replica_id: BrokerId(-1),
             isolation_level: READ_UNCOMMITTED,
-            topics: self.question(MAX_TIMESTAMP),
+            topics: self.request(MAX_TIMESTAMP, READ_UNCOMMITTED).topics,
         };
         let response = self.connection.call(&request, self.timeout).await;
         match answer_in(response.map_err(LookUpCause::Request)?.topics) {
@@ -181,9 +205,11 @@ impl<'p> Leader<'p> {
         }
     }
 
-    fn question(&self, timestamp: i64) -> Vec<ListOffsetsTopic> {
-        let epoch = LeaderEpoch::NONE;
-        vec![ListOffsetsTopic::of(self.partition, epoch, timestamp)]
+    fn request(&self, timestamp: i64, isolation_level: i8) -> ListOffsetsRequest {
+        list_request(
+            isolation_level,
+            once((self.partition, LeaderEpoch::NONE, timestamp)),
+        )
     }
 }
 
