@@ -77,19 +77,12 @@ impl PartitionState {
     }
 
     /// The state with this number. Returns an unknown number as the error.
-    pub const fn from_number(number: i8) -> Result<Self, i8> {
-        Ok(match number {
-            -1 | 16 => Self::Unknown,
-            0 => Self::LogTruncation,
-            1 => Self::EpochFencing,
-            2 => Self::Mirroring,
-            3 => Self::Pausing,
-            4 => Self::Paused,
-            5 => Self::Stopping,
-            6 => Self::Stopped,
-            7 => Self::Failed,
-            other => return Err(other),
-        })
+    pub fn from_number(number: i8) -> Result<Self, i8> {
+        let mut states = Self::ALL.into_iter();
+        match number {
+            -1 | 16 => Ok(Self::Unknown),
+            _ => states.find(|state| state.number() == number).ok_or(number),
+        }
     }
 
     /// The state with this name.

@@ -167,12 +167,6 @@ impl Tools {
         )
     }
 
-    /// The command that makes a topic writable again, by removing the Deny ACL that truemirror's
-    /// setting `read_only = "acl"` has put on it.
-    pub fn allow_writes(&self, topic: &str) -> String {
-        self.allow_writes_to_each(&[topic])
-    }
-
     /// The command that removes the ACL that denies Write to all users from each topic.
     pub fn allow_writes_to_each(&self, topics: &[impl AsRef<str>]) -> String {
         let topics: Vec<String> = topics

@@ -106,7 +106,7 @@ fn recorded_row(
         ),
     };
 
-    let by_hand = tools.allow_writes(topic);
+    let by_hand = tools.allow_writes_to_each(&[topic]);
     Row::new(mirror, WHAT, rule.to_string(), action)
         .remark(format!("{message}; to remove it manually, run: {by_hand}"))
 }
@@ -133,7 +133,7 @@ fn new_row(mirror: &str, topic: &Arc<str>, acls: &Acls, tools: &Tools) -> Row {
         "only if the cluster is known to be closed, because with \
          allow.everyone.if.no.acl.found=true the first ACL on the topic locks out consumers; "
     };
-    let by_hand = tools.allow_writes(topic);
+    let by_hand = tools.allow_writes_to_each(&[topic]);
     Row::new(mirror, WHAT, rule.to_string(), Action::Create).remark(format!(
         "{lockout_warning}truemirror removes it on switch or failover; to remove it manually, run: \
          {by_hand}"
