@@ -50,6 +50,13 @@ const TRANSACTION_TIMEOUTS_MS: [u16; 6] = [30_000, 20_000, 10_000, 5_000, 2_000,
 /// The time limit of a request with all its retries.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The first pause is short, because a transaction that follows a commit is rejected for the few
+/// milliseconds in which the brokers write the markers.
+const RETRIES: Backoff = Backoff {
+    first: Duration::from_millis(4),
+    cap: Duration::from_secs(2),
+};
+
 /// Why a step of a transaction has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProducerError {
@@ -384,7 +391,7 @@ async fn retry<T: Send, F: Future<Output = Result<T, Failure>> + Send>(
         }
 
         failures = failures.saturating_add(1);
-        sleep(Backoff::default().pause(failures, random())).await;
+        sleep(RETRIES.pause(failures, random())).await;
     }
 }
 
