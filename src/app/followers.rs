@@ -2,9 +2,10 @@
 //! receives. The mirror's coordinator collects them from all processes of the site, and reports a
 //! missing or stuck follower to `status`.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use truemirror_coordinator::Pairing;
 use truemirror_domain::comparison::ClusterDifference;
@@ -41,12 +42,12 @@ impl Followers {
     }
 
     pub(super) fn record(&self, poll: Poll, answer: &Result<Answer<Side>, Unknown>) {
-        let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut log = self.log.lock();
         log.record(poll, answer, self.started_at.elapsed());
     }
 
     pub(super) fn own_polls(&self) -> SitePolls {
-        let log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
+        let log = self.log.lock();
         SitePolls {
             polls: log.recent(self.started_at.elapsed()),
         }

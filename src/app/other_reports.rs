@@ -1,9 +1,7 @@
 //! Asks other processes for their reports, also for the age of the synced consumer offsets. Only the
 //! process that syncs the offsets knows that age, so the active site has to query the other site.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -64,7 +62,7 @@ impl View {
     }
 
     fn listeners_to_ask(&self, verdict: &Verdict) -> Vec<Address> {
-        let mut failed_at = self.failed_at();
+        let mut failed_at = self.failed_queries.lock();
         failed_at.retain(|_, time| time.elapsed() < RETRY_PAUSE);
 
         let own_host = host_name();
@@ -79,18 +77,12 @@ impl View {
     async fn request_verdict(&self, listener: Address, mirror: &str) -> Option<Verdict> {
         let request = Depth::Names.request(Some(mirror), AGE_TIMEOUT);
         let Some(report) = self.ask(&listener, &request).await else {
-            self.failed_at().insert(listener, Instant::now());
+            self.failed_queries.lock().insert(listener, Instant::now());
             return None;
         };
 
         let mut verdicts = report.mirrors.into_iter();
         verdicts.find(|verdict| verdict.mirror == mirror)
-    }
-
-    fn failed_at(&self) -> MutexGuard<'_, BTreeMap<Address, Instant>> {
-        self.failed_queries
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

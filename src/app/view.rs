@@ -2,10 +2,11 @@
 //! `/readyz`, the status report, and the gauges that are computed on each scrape.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use truemirror_config::{Config, are_known_to_differ};

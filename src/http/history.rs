@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::warn;
@@ -132,7 +133,7 @@ impl History {
 
     /// Adds one sample for each mirror in `status`, and forgets all other mirrors.
     fn add(&self, status: &Status, now: Instant) {
-        let mut series_by_mirror = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut series_by_mirror = self.mirrors.lock();
         series_by_mirror.retain(|name, _| status.mirrors.iter().any(|mirror| mirror.name == *name));
         for mirror in &status.mirrors {
             series_by_mirror
@@ -144,7 +145,7 @@ impl History {
 
     /// All samples as JSON, the oldest first.
     pub(super) fn write(&self, now: Instant, body: impl Write) -> io::Result<()> {
-        let series_by_mirror = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
+        let series_by_mirror = self.mirrors.lock();
         let mirrors = series_by_mirror.iter().map(|(name, series)| {
             let samples = || series.samples.iter();
             MirrorJson {

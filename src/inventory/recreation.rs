@@ -10,10 +10,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 use truemirror_coordinator::ReadModel;
 use truemirror_domain::append::is_of_truemirror;
@@ -56,12 +57,6 @@ pub struct RecreationCheck<'c> {
 #[derive(Clone, Debug, Default)]
 pub struct KnownLogs(Arc<Mutex<BTreeMap<MirrorPartition, Compared>>>);
 
-impl KnownLogs {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<MirrorPartition, Compared>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Both logs of a partition, as a comparison has found them.
 #[derive(Clone, Copy, Debug)]
 struct Compared {
@@ -87,7 +82,7 @@ impl RecreationCheck<'_> {
         is_wanted: &(dyn Fn(&str) -> bool + Sync),
     ) -> Readings<TopicPartition, bool> {
         let logs = self.mirrored_logs(is_wanted);
-        self.known.lock().retain(|key, compared| {
+        self.known.0.lock().retain(|key, compared| {
             let is_asked = key.mirror == *self.mirror && is_wanted(&key.partition.topic);
             !is_asked || logs.get(&key.partition) == Some(&compared.log)
         });
@@ -140,7 +135,7 @@ impl RecreationCheck<'_> {
     async fn confirm(&self, partitions: &[OldestRecords], deadline: Instant) {
         let earlier: Vec<_> = partitions
             .iter()
-            .filter_map(|one| Some((one, *self.known.lock().get(&one.key)?)))
+            .filter_map(|one| Some((one, *self.known.0.lock().get(&one.key)?)))
             .collect();
         let is_unchanged = earlier
             .iter()
@@ -160,7 +155,7 @@ impl RecreationCheck<'_> {
             None => false,
         };
 
-        let mut known = self.known.lock();
+        let mut known = self.known.0.lock();
         for (one, _) in earlier {
             if is_same {
                 known.insert(one.key.clone(), one.now);
@@ -178,7 +173,7 @@ impl RecreationCheck<'_> {
         deadline: Instant,
     ) -> (TopicPartition, Result<bool, Unread>) {
         let name = one.key.partition.clone();
-        if self.known.lock().contains_key(&one.key) {
+        if self.known.0.lock().contains_key(&one.key) {
             return (name, Ok(false));
         }
 
@@ -187,7 +182,7 @@ impl RecreationCheck<'_> {
             .await
             .map(|found| found == Found::Different);
         if differs == Ok(false) {
-            self.known.lock().insert(one.key.clone(), one.now);
+            self.known.0.lock().insert(one.key.clone(), one.now);
         }
         (name, differs)
     }

@@ -5,7 +5,6 @@ pub mod admin;
 pub mod cluster;
 pub mod consumer_groups;
 pub mod membership;
-mod mutex;
 pub mod network;
 pub mod offsets;
 pub mod record_format;

@@ -8,8 +8,9 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prometheus::core::{Atomic, AtomicF64, AtomicI64, AtomicU64, Number};
 use truemirror_domain::state_topic::state::PartitionState;
 use truemirror_domain::types::TopicPartition;
@@ -118,17 +119,13 @@ type ByMirror = BTreeMap<(String, TopicPartition), PartitionMetrics>;
 pub(super) struct Table(Arc<Mutex<ByMirror>>);
 
 impl Table {
-    fn lock(&self) -> MutexGuard<'_, ByMirror> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn remove_mirror(&self, mirror: &str) {
-        self.lock().retain(|(name, _), _| name != mirror);
+        self.0.lock().retain(|(name, _), _| name != mirror);
     }
 
     /// Writes all series in the text format of Prometheus.
     pub(super) fn write(&self, text: &mut impl Write) -> io::Result<()> {
-        let partitions: Vec<_> = self.lock().values().cloned().collect();
+        let partitions: Vec<_> = self.0.lock().values().cloned().collect();
 
         for metric in PARTITION_METRICS {
             let PartitionMetric {
@@ -173,12 +170,13 @@ impl Metrics {
             ..PartitionNumbers::default()
         });
 
-        Arc::clone(self.partition_series.lock().entry(key).or_insert(numbers))
+        Arc::clone(self.partition_series.0.lock().entry(key).or_insert(numbers))
     }
 
     /// Removes the series of a partition. Remaining handles have no effect.
     pub fn remove_partition(&self, mirror: &str, partition: &TopicPartition) {
         self.partition_series
+            .0
             .lock()
             .remove(&(mirror.to_owned(), partition.clone()));
         self.no_open_transaction(mirror, partition);

@@ -1,10 +1,11 @@
 //! Enforces `max_bytes_per_second` by delaying a mirror's Fetch or Produce requests. `Pace`
 //! computes the delay, and this file sets the timer.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytesize::ByteSize;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use truemirror_domain::side::Side;
 use truemirror_domain::throughput::rate_limit::Pace;
@@ -24,21 +25,17 @@ pub(crate) struct SharedPace {
 }
 
 impl SharedPace {
-    fn lock(&self) -> MutexGuard<'_, Pace> {
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn count(&self, bytes: usize) {
-        self.lock().count(bytes, self.started_at.elapsed());
+        self.pace.lock().count(bytes, self.started_at.elapsed());
     }
 
     pub(crate) fn request_bytes(&self, usual_bytes: usize) -> usize {
-        self.lock().request_bytes(usual_bytes)
+        self.pace.lock().request_bytes(usual_bytes)
     }
 
     /// The time until the next request may go.
     pub(crate) fn wait(&self) -> Duration {
-        self.lock().wait(self.started_at.elapsed())
+        self.pace.lock().wait(self.started_at.elapsed())
     }
 }
 
@@ -95,7 +92,7 @@ impl RateLimit {
 
     /// Returns the status text that explains a lag, if the limit has recently delayed a request.
     pub(crate) fn reason(&self) -> Option<String> {
-        let limit = self.pace.lock().bytes_per_second()?;
+        let limit = self.pace.pace.lock().bytes_per_second()?;
         let limit = ByteSize(u64::try_from(limit).unwrap_or(u64::MAX));
         let table = match self.side {
             Side::Source => "fetch",

@@ -6,8 +6,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// The connections that a port may have. One address may have half of them.
@@ -80,7 +81,7 @@ impl ConnectionLimit {
     }
 
     fn admit(&self, address: IpAddr) -> Result<(ConnectionPermit, Eviction), ConnectionLimitError> {
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.taken.lock();
         taken.make_room(address, self.limit)?;
 
         let (evict, eviction) = oneshot::channel();
@@ -154,7 +155,7 @@ impl ConnectionPermit {
     /// Notes whether the connection has no request in progress. Only an idle connection can be
     /// evicted.
     pub fn set_idle(&self, is_idle: bool) {
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.taken.lock();
         let now = taken.tick();
         if let Some(slot) = taken.slots.get_mut(&self.id) {
             slot.idle_since = is_idle.then_some(slot.idle_since.unwrap_or(now));
@@ -164,7 +165,7 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.taken.lock();
         taken.slots.remove(&self.id);
     }
 }
@@ -190,7 +191,7 @@ mod tests {
         assert_eq!(refused(other), ConnectionLimitError::AllTaken { limit: 5 });
         taken.clear();
         assert!(connection_limit.take(one).is_ok());
-        assert!(connection_limit.taken.lock().unwrap().slots.is_empty());
+        assert!(connection_limit.taken.lock().slots.is_empty());
     }
 
     #[test]

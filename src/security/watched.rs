@@ -4,10 +4,11 @@
 //! restart.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 use std::{fmt, io};
 
+use parking_lot::{Mutex, RwLock};
 use tracing::{info, warn};
 use truemirror_domain::error_chain::chain;
 
@@ -118,10 +119,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
     /// # Errors
     /// The error of the files, if there is no good value yet.
     pub fn read(&self) -> Result<Arc<T>, FileError> {
-        let mut last_build = self
-            .last_build
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last_build = self.last_build.lock();
         let stamps: Stamps = self.files.iter().map(stamp).collect();
 
         // After an error, rebuild even if the files are unchanged. The cause may be elsewhere, for
@@ -159,13 +157,13 @@ impl<T: Send + Sync + 'static> Watched<T> {
         if last_build.stamps.is_some() {
             info!(what = %self.what, "files have changed: truemirror uses the new content");
         }
-        *self.built.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(value));
+        *self.built.write() = Some(Arc::new(value));
         Ok(())
     }
 
     /// The last good value, without checking the files. `None` if there is none yet.
     pub fn last(&self) -> Option<Arc<T>> {
-        let built = self.built.read().unwrap_or_else(PoisonError::into_inner);
+        let built = self.built.read();
         built.clone()
     }
 

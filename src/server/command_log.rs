@@ -6,8 +6,9 @@
 //! line has a `topic` field, because the log suppresses bursts of such lines.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tracing::info;
 use truemirror_security::Roles;
 use truemirror_wire::error_code::ErrorCode;
@@ -87,7 +88,8 @@ impl CommandLog {
         api: &'static str,
         change: RequestedChange,
     ) -> CallLine {
-        if let Some(mut attempt) = self.replace_last_attempt(None)
+        let last_attempt = self.last_attempt.lock().take();
+        if let Some(mut attempt) = last_attempt
             && attempt.api == api
         {
             attempt.step.get_or_insert(Step::Retried);
@@ -130,7 +132,7 @@ impl CommandLog {
         // retries. Other programs may keep their connection open for a long time, so their lines
         // are not held back.
         if is_retriable && line.client_id.as_deref() == Some(COMMAND_CLIENT_ID) {
-            self.replace_last_attempt(Some(line));
+            *self.last_attempt.lock() = Some(line);
         }
     }
 
@@ -147,12 +149,6 @@ impl CommandLog {
             detail = report.detail.as_deref().map(|text| whole_clauses(text, TEXT_CHARS)),
             "command reported by its caller"
         );
-    }
-
-    fn replace_last_attempt(&self, line: Option<CallLine>) -> Option<CallLine> {
-        let last_attempt = self.last_attempt.lock();
-        let mut last_attempt = last_attempt.unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(&mut last_attempt, line)
     }
 }
 

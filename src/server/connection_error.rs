@@ -4,9 +4,9 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
 use truemirror_metrics::Metrics;
@@ -233,7 +233,7 @@ impl ErrorLog {
     /// `None` if this error must not be logged. Otherwise the number of its kind that were not
     /// logged since the last time.
     fn should_log(&self, kind: Kind, now: Instant) -> Option<u64> {
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         let fresh = |logged: &Logged| now.duration_since(logged.at) < Self::PAUSE;
         if let Some(last) = logged.get_mut(&kind) {
             if fresh(last) {
@@ -288,7 +288,7 @@ mod tests {
         assert_eq!(logged(start), ErrorLog::MAX_KINDS);
         let later = start + ErrorLog::PAUSE;
         assert_eq!(logged(later), ErrorLog::MAX_KINDS);
-        assert!(error_log.logged.lock().unwrap().len() <= ErrorLog::MAX_KINDS);
+        assert!(error_log.logged.lock().len() <= ErrorLog::MAX_KINDS);
     }
 
     #[test]

@@ -7,11 +7,12 @@
 //! says.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
 use truemirror_domain::takeover::{
@@ -168,10 +169,6 @@ impl Logs {
         }
     }
 
-    fn logs(&self) -> MutexGuard<'_, HashMap<LogKey, Log>> {
-        self.logs.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn wake_all(&self) {
         self.changed.notify_waiters();
         self.demanded.notify_waiters();
@@ -182,7 +179,7 @@ impl Logs {
         key: LogKey,
         act: impl FnOnce(&mut ServedLog<Bytes>) -> T,
     ) -> Option<T> {
-        match self.logs().get_mut(&key) {
+        match self.logs.lock().get_mut(&key) {
             Some(Log::Loaded(loaded)) => Some(act(loaded.permitted())),
             Some(Log::Cut(_)) | None => None,
         }
@@ -190,7 +187,7 @@ impl Logs {
 
     /// Adds a truncated log, which is served as soon as we lead the partition.
     pub(super) fn open(&self, key: LogKey, log: CutLog) {
-        self.logs().insert(key, Log::Cut(log));
+        self.logs.lock().insert(key, Log::Cut(log));
         self.changed.notify_waiters();
     }
 
@@ -222,7 +219,7 @@ impl Logs {
             permit: load.permit,
             reached: load.reached,
         };
-        self.logs().insert(key, Log::Loaded(loaded));
+        self.logs.lock().insert(key, Log::Loaded(loaded));
         chunks
     }
 
@@ -258,7 +255,7 @@ impl Logs {
 
     /// Stops serving the log.
     pub(super) fn close(&self, key: LogKey) {
-        match self.logs().get_mut(&key) {
+        match self.logs.lock().get_mut(&key) {
             Some(Log::Cut(log)) => log.close(),
             Some(Log::Loaded(loaded)) => loaded.log.fail(Unserved::Withdrawn),
             None => {}
@@ -268,7 +265,7 @@ impl Logs {
 
     /// See [`CutLog::stray_end`].
     pub(super) fn stray_end(&self, key: LogKey) -> Option<i64> {
-        match self.logs().get(&key)? {
+        match self.logs.lock().get(&key)? {
             Log::Cut(log) => log.stray_end(),
             Log::Loaded(_) => None,
         }
@@ -276,7 +273,7 @@ impl Logs {
 
     /// True if all these brokers have truncated their logs to our end offset.
     pub(super) fn is_cut_at(&self, key: LogKey, brokers: &[BrokerId]) -> bool {
-        matches!(self.logs().get(&key), Some(Log::Cut(log)) if log.is_cut_at(brokers))
+        matches!(self.logs.lock().get(&key), Some(Log::Cut(log)) if log.is_cut_at(brokers))
     }
 
     /// The outcome of a load; `None` while it is still being served. If `is_late` is true, it
@@ -297,7 +294,7 @@ impl Logs {
         partition: &TopicPartition,
         epoch: LeaderEpoch,
     ) -> Option<i64> {
-        let start = self.logs().values().find_map(|log| match log {
+        let start = self.logs.lock().values().find_map(|log| match log {
             Log::Loaded(loaded) if loaded.partition == *partition => {
                 loaded.log.start_for(follower, epoch)
             }
@@ -360,7 +357,7 @@ impl Logs {
     /// Records a follower's fetch offsets. That can allow a truncation or a load to start, advance a
     /// high watermark, or free the memory of a chunk.
     fn note(&self, follower: BrokerId, partitions: &[FetchedPartition]) {
-        let mut logs = self.logs();
+        let mut logs = self.logs.lock();
         for asked in partitions {
             match logs.get_mut(&asked.key) {
                 Some(Log::Loaded(loaded)) => {
@@ -384,7 +381,7 @@ impl Logs {
         mut room: usize,
     ) -> bool {
         let is_alive = is_alive(&self.heartbeats);
-        let mut logs = self.logs();
+        let mut logs = self.logs.lock();
         let mut must_respond_now = false;
         for asked in partitions {
             match logs.get_mut(&asked.key).filter(|_| is_alive) {

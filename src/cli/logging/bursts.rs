@@ -4,9 +4,10 @@
 
 use std::collections::HashMap;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tracing::callsite::Identifier;
 use tracing::field::Field;
 use tracing::{Event, Level, Subscriber, info};
@@ -50,7 +51,7 @@ impl Bursts {
     /// Forgets the bursts that have ended.
     fn take_counts(&self) -> Vec<(String, usize)> {
         let mut counts = Vec::new();
-        let mut bursts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bursts = self.0.lock();
         bursts.retain(|_, burst| {
             let count = std::mem::take(&mut burst.left_out);
             if count > 0 {
@@ -68,7 +69,7 @@ impl Bursts {
             return true;
         }
 
-        let mut bursts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bursts = self.0.lock();
         let burst = bursts.entry(metadata.callsite()).or_default();
         if burst.kept < KEPT {
             burst.kept += 1;

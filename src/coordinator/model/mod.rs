@@ -9,8 +9,9 @@ mod notes;
 mod topic_usage;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 use truemirror_domain::access::acls::AclRule;
 use truemirror_domain::failback::history::History;
@@ -118,29 +119,19 @@ pub struct ReadModel {
 
 impl ReadModel {
     fn read(&self) -> RwLockReadGuard<'_, Vec<FollowedShard>> {
-        self.inner
-            .shards
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Vec<FollowedShard>> {
-        self.inner
-            .shards
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.inner.shards.read()
     }
 
     /// A snapshot of the current content, which later records do not change.
     pub fn snapshot(&self) -> Self {
         let snapshot = Self::with_prefix(&self.prefix);
         snapshot.set_topic_name(&self.topic_name());
-        snapshot.write().clone_from(&self.read());
+        snapshot.inner.shards.write().clone_from(&self.read());
         snapshot
     }
 
     pub(super) fn copy_from(&self, other: &Self) {
-        let mut shards = self.write();
+        let mut shards = self.inner.shards.write();
         shards.clone_from(&other.read());
         self.notify(shards);
     }
@@ -211,7 +202,7 @@ impl ReadModel {
     /// lookups keep returning the old states of each partition until a coordinator has taken it
     /// over.
     pub(super) fn begin(&self, partitions: i32) {
-        let mut shards = self.write();
+        let mut shards = self.inner.shards.write();
         for followed in shards.iter_mut() {
             followed.begin();
         }
@@ -224,7 +215,7 @@ impl ReadModel {
 
     /// Forgets all records, and starts to read a topic with this many partitions.
     pub(super) fn clear(&self, partitions: i32) {
-        let mut shards = self.write();
+        let mut shards = self.inner.shards.write();
         shards.clear();
         self.notify(shards);
         self.begin(partitions);
@@ -342,7 +333,7 @@ impl ReadModel {
         end: i64,
         caught_up: bool,
     ) {
-        let mut shards = self.write();
+        let mut shards = self.inner.shards.write();
         let shard_index = usize::try_from(partition).ok();
         let Some(followed) = shard_index.and_then(|shard_index| shards.get_mut(shard_index)) else {
             return;

@@ -1,8 +1,7 @@
 //! Keeps the last plan of a pair for as long as its inputs are unchanged. A dozen jobs ask for the
 //! plan after each change of a state topic, and making it takes time for every topic.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::Mutex;
 use truemirror_domain::failback::planner::Plan;
 use truemirror_domain::failback::snapshot::Link;
 use truemirror_domain::side::BySide;
@@ -35,7 +34,7 @@ impl LastPlan {
         listings: &Listings,
         make: impl FnOnce() -> Plan,
     ) -> Plan {
-        let mut last = self.lock();
+        let mut last = self.0.lock();
         last.take_if(|last| last.versions != versions || last.listings != *listings);
 
         let planned = last.get_or_insert_with(|| Planned {
@@ -49,11 +48,7 @@ impl LastPlan {
     /// Call this after any other input has changed. It waits for a plan that is being made, so that
     /// one is discarded too.
     pub(super) fn discard(&self) {
-        self.lock().take();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Planned>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().take();
     }
 }
 

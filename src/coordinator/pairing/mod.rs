@@ -7,10 +7,11 @@ mod site_records;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use truemirror_config::{Config, Mirror, OnUnselected};
@@ -213,7 +214,7 @@ impl Pairing {
 
         let mut unseen = BTreeMap::new();
         for name in recorded.into_keys() {
-            if !self.held().contains(&name)
+            if !self.held.lock().contains(&name)
                 && let Some(record) = self.here.held_copy(mirror, &name)
             {
                 unseen.insert(name, record);
@@ -234,13 +235,9 @@ impl Pairing {
         released
     }
 
-    fn held(&self) -> MutexGuard<'_, BTreeSet<Arc<str>>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Remembers that this process has seen a topic with its config overrides.
     pub fn set_held(&self, topic: Arc<str>) {
-        let is_new = self.held().insert(topic);
+        let is_new = self.held.lock().insert(topic);
         if is_new {
             self.last_plan.discard();
         }
@@ -248,7 +245,11 @@ impl Pairing {
 
     /// Forgets that this process has seen the overrides of the other topics.
     fn keep_held(&self, is_kept: impl Fn(&Arc<str>) -> bool) {
-        let forgotten = self.held().extract_if(.., |name| !is_kept(name)).count();
+        let forgotten = self
+            .held
+            .lock()
+            .extract_if(.., |name| !is_kept(name))
+            .count();
         if forgotten > 0 {
             self.last_plan.discard();
         }
@@ -258,7 +259,8 @@ impl Pairing {
     /// Until then it must not apply the config overrides again, since their absence is the only
     /// evidence of that.
     pub fn may_be_released(&self, topic: &Arc<str>) -> bool {
-        !self.held().contains(topic) && self.here.held_copy(&self.names.mirror, topic).is_some()
+        !self.held.lock().contains(topic)
+            && self.here.held_copy(&self.names.mirror, topic).is_some()
     }
 
     /// Stores the latest listings for [`Self::plan`].
@@ -268,11 +270,11 @@ impl Pairing {
         if listings.destination.is_none() {
             self.keep_held(|_| false);
         }
-        *self.listings.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(listings);
+        *self.listings.lock() = Arc::new(listings);
     }
 
     pub(super) fn last_listings(&self) -> Arc<Listings> {
-        Arc::clone(&self.listings.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.listings.lock())
     }
 
     /// The plan, based on the current content of both state topics and the latest listings.
@@ -663,6 +665,6 @@ pub(super) struct Pairings(Arc<Mutex<BTreeMap<Arc<str>, Arc<Pairing>>>>);
 
 impl Pairings {
     pub(super) fn all(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Arc<Pairing>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -5,9 +5,9 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 use truemirror_domain::error_chain::chain;
@@ -15,7 +15,6 @@ use truemirror_domain::failover::source_liveness::{PROBE_TIMEOUT, SILENT, Silenc
 use truemirror_domain::side::Side;
 
 use super::{Cluster, Lane};
-use crate::mutex::lock;
 use crate::network::sign_of_life::SignOfLife;
 
 /// Probes begin after this much silence, so that one has ended when the silence has lasted 10 s.
@@ -81,7 +80,7 @@ impl Contact {
     /// Records that a broker of the cluster responded.
     pub fn answered(&self) {
         let earlier_error = {
-            let mut seen = lock(&self.seen);
+            let mut seen = self.seen.lock();
             seen.last_answer = Some(Instant::now());
             seen.error.take()
         };
@@ -95,7 +94,7 @@ impl Contact {
     /// Records that the cluster has responded to another truemirror process. It is alive, even if
     /// this process cannot reach it.
     pub fn responded_elsewhere(&self) {
-        lock(&self.seen).last_answer = Some(Instant::now());
+        self.seen.lock().last_answer = Some(Instant::now());
     }
 
     /// Records that another truemirror process has found a broker alive, although failed
@@ -108,7 +107,7 @@ impl Contact {
     /// response.
     pub fn failed(&self, error: &(dyn std::error::Error + 'static)) {
         let message = chain(error).to_string();
-        let is_first_failure = lock(&self.seen).error.replace(message.clone()).is_none();
+        let is_first_failure = self.seen.lock().error.replace(message.clone()).is_none();
 
         if is_first_failure {
             warn!(
@@ -123,7 +122,7 @@ impl Contact {
 
     /// The current state.
     pub fn view(&self) -> ContactView {
-        let seen = lock(&self.seen);
+        let seen = self.seen.lock();
         let last_sign = seen.last_answer.max(self.sign_of_life.latest());
         ContactView {
             reachable: seen.error.is_none() && seen.last_answer.is_some(),
@@ -135,7 +134,7 @@ impl Contact {
     /// Like `view`, but only responses to requests count. So the time keeps growing while a live
     /// cluster rejects our credentials, which monitoring needs to see.
     pub fn view_of_responses(&self) -> ContactView {
-        let since_last_answer = lock(&self.seen).last_answer.map(|at| at.elapsed());
+        let since_last_answer = self.seen.lock().last_answer.map(|at| at.elapsed());
         ContactView {
             since_last_answer,
             ..self.view()
@@ -151,12 +150,12 @@ impl Contact {
         let since_last_answer = self.view().since_last_answer;
         Silence {
             lasted: since_last_answer.unwrap_or_else(|| self.created_at.elapsed()),
-            since_unanswered_probe: lock(&self.seen).unanswered_probe.map(|at| at.elapsed()),
+            since_unanswered_probe: self.seen.lock().unanswered_probe.map(|at| at.elapsed()),
         }
     }
 
     pub fn note_unanswered_probe(&self, began_at: Instant) {
-        lock(&self.seen).unanswered_probe = Some(began_at);
+        self.seen.lock().unanswered_probe = Some(began_at);
 
         // Without this, the failure would show only when a fetch reaches the request timeout.
         if self.is_down() && self.view().error.is_none() {
@@ -176,7 +175,7 @@ impl Contact {
         // An older connection can hang although its broker is up, so that proves nothing. The
         // failed ping closes it, and the next probe opens a new one.
         if connection.ping(PROBE_TIMEOUT).await.is_ok() {
-            lock(&self.seen).unanswered_probe = None;
+            self.seen.lock().unanswered_probe = None;
             self.sign_of_life.note(Instant::now());
         }
     }

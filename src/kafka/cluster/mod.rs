@@ -24,11 +24,12 @@ mod unresponsive_brokers;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt;
 use kafka_protocol::messages::MetadataRequest;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -46,7 +47,6 @@ use crate::cluster::leaders::LowerEpochs;
 pub use crate::cluster::leaders::{
     Leaders, Metadata, Node, PartitionMetadata, TopicMetadata, Topics, metadata_request,
 };
-use crate::mutex::lock;
 use crate::network::connect::{Address, BadAddress, Connect, ConnectError, TcpConnector};
 use crate::network::connection::{Connection, ConnectionOptions, LostReason, RequestError};
 use crate::network::errors::is_access_failure;
@@ -237,12 +237,12 @@ impl Cluster {
     /// reads share groups uses this one cache, so that the estimate of what a failover would
     /// reprocess agrees with the offsets that are synced.
     pub(crate) fn finished_ranges(&self) -> MutexGuard<'_, FinishedRanges> {
-        lock(&self.inner.finished_ranges)
+        self.inner.finished_ranges.lock()
     }
 
     /// The share groups whose last request has timed out.
     pub(crate) fn slow_share_groups(&self) -> MutexGuard<'_, BTreeSet<Arc<str>>> {
-        lock(&self.inner.slow_share_groups)
+        self.inner.slow_share_groups.lock()
     }
 
     pub(crate) async fn broker_on(
@@ -335,7 +335,7 @@ impl Cluster {
     /// any yet. An empty listing is then an error until it has persisted for longer than a broker
     /// takes to start.
     pub fn expect_topics(&self) {
-        *lock(&self.inner.presence) = TopicPresence::HasTopics;
+        *self.inner.presence.lock() = TopicPresence::HasTopics;
     }
 
     /// Requests a refresh of the topics of interest in the background. It begins at once, or a
@@ -379,7 +379,7 @@ impl Cluster {
             has_stale_topic
         });
 
-        *lock(&self.inner.interest) = topics.into_iter().collect();
+        *self.inner.interest.lock() = topics.into_iter().collect();
         if has_new_topic {
             self.request_refresh();
         }
@@ -424,7 +424,7 @@ impl ClusterState {
             .map(|(position, address)| (Key::Bootstrap(position, lane), address.clone()))
             .collect();
 
-        let preferred = lock(&self.preferred).map(|id| Key::Broker(id, lane));
+        let preferred = self.preferred.lock().map(|id| Key::Broker(id, lane));
         known.sort_by_key(|(key, _)| Some(*key) != preferred);
         let candidates = known.iter().chain(&bootstrap);
         let mut open_connections = candidates.filter_map(|(key, _)| self.pool.usable(*key));
@@ -486,7 +486,9 @@ impl ClusterState {
                     self.is_replaced.store(false, Ordering::Relaxed);
 
                     let is_believed = if is_for_all_topics || shows_any_topic(&metadata) {
-                        lock(&self.presence).accepts_listing(&metadata, Instant::now())
+                        self.presence
+                            .lock()
+                            .accepts_listing(&metadata, Instant::now())
                     } else {
                         self.confirms_absence(&metadata, &connection).await
                     };
@@ -542,7 +544,9 @@ impl ClusterState {
 
         // The broker may have received its topics between the two requests.
         let is_back = |name: &Arc<str>| listing.id_of(name) == Some(leaders.topic_id(name));
-        lock(&self.presence).accepts_listing(&listing, Instant::now())
+        self.presence
+            .lock()
+            .accepts_listing(&listing, Instant::now())
             && !vanished.into_iter().any(is_back)
     }
 
@@ -578,7 +582,7 @@ impl ClusterState {
     /// Converts a connection failure to a `ClusterError`, and records whether the last address that
     /// was tried belongs to another cluster.
     fn note_connect_error(&self, source: ConnectError) -> ClusterError {
-        lock(&self.presence).note_failure();
+        self.presence.lock().note_failure();
         if let ConnectError::AnotherCluster { .. } = source.decisive() {
             self.is_replaced.store(true, Ordering::Relaxed);
         }
@@ -633,7 +637,7 @@ impl ClusterState {
         }
 
         self.leaders.send_if_modified(|leaders| {
-            let mut lower = lock(&self.lower_epochs);
+            let mut lower = self.lower_epochs.lock();
             for topic in lower.expired(leaders, metadata, Instant::now()) {
                 info!(
                     side = %self.options.side, %topic,
@@ -670,7 +674,7 @@ async fn keep_fresh(inner: Arc<ClusterState>, stop: CancellationToken) {
 
             let mut failures = 0_u32;
             loop {
-                let topics = lock(&inner.interest).clone();
+                let topics = inner.interest.lock().clone();
                 let Err(error) = inner.refresh(Topics::Named(topics)).await else {
                     break;
                 };

@@ -12,7 +12,6 @@ use truemirror_domain::types::BrokerId;
 use truemirror_wire::schema::Request;
 
 use super::{Cluster, ClusterState, Lane, Metadata};
-use crate::mutex::lock;
 use crate::network::connection::{Connection, RequestError};
 use crate::network::pool::Key;
 
@@ -64,7 +63,7 @@ impl ClusterState {
                     let key = Key::Broker(id, Lane::Control.into());
                     let connection = self.pool.connection(key, &node.address).await.ok()?;
                     let response = connection.call(request, limit).await.ok()?;
-                    *lock(&self.preferred) = Some(id);
+                    *self.preferred.lock() = Some(id);
                     Some((connection, Ok(response)))
                 });
             }

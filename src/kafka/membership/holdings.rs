@@ -4,9 +4,10 @@
 //! `GroupHandle`, and use the same handle to report that they have released a partition.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use truemirror_domain::assign::STATE_TOPIC;
 use truemirror_domain::assign::offers::{Offer, Offers, Paths};
@@ -14,7 +15,6 @@ use truemirror_domain::types::{BrokerId, TopicPartition};
 use truemirror_wire::consumer_protocol::MemberData;
 
 use super::Lease;
-use crate::mutex::lock;
 use crate::network::connect::Address;
 
 /// The identity of one member, as it announced it when it last joined.
@@ -114,7 +114,7 @@ pub(super) struct Mailbox {
 
 impl Mailbox {
     pub(super) fn offer(&self) -> Option<Arc<Offer>> {
-        let offer = lock(&self.offer).clone()?;
+        let offer = self.offer.lock().clone()?;
         let paths = self.paths.borrow().clone();
         Some(Arc::new(Offer::clone(&offer).with(paths)))
     }
@@ -173,7 +173,7 @@ impl GroupHandle {
     /// know about the change.
     pub fn set_offer(&self, offer: Offer) {
         let offer = Some(Arc::new(offer));
-        let mut known = lock(&self.mailbox.offer);
+        let mut known = self.mailbox.offer.lock();
         if *known != offer {
             *known = offer;
             self.mailbox.offered.notify_one();
@@ -231,7 +231,7 @@ impl GroupHandle {
         round: u64,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) {
-        let mut revoking = lock(&self.mailbox.revoking);
+        let mut revoking = self.mailbox.revoking.lock();
         for tp in partitions {
             if revoking.get(tp).is_some_and(|since| *since <= round) {
                 revoking.remove(tp);
@@ -277,12 +277,15 @@ impl GroupHandle {
 
     /// Marks the partition as revoking since this round.
     pub fn revoke(&self, partition: &TopicPartition, round: u64) {
-        lock(&self.mailbox.revoking).insert(partition.clone(), round);
+        self.mailbox
+            .revoking
+            .lock()
+            .insert(partition.clone(), round);
     }
 
     /// True until the partition is released.
     pub fn is_revoking(&self, partition: &TopicPartition) -> bool {
-        lock(&self.mailbox.revoking).contains_key(partition)
+        self.mailbox.revoking.lock().contains_key(partition)
     }
 }
 
@@ -321,7 +324,7 @@ impl OwnedPartitions {
     /// The partitions that no other member may get yet: those that are owned, and those that are
     /// revoked but not yet released.
     pub(super) fn owned_partitions(&self) -> BTreeSet<TopicPartition> {
-        let revoking = lock(&self.mailbox.revoking);
+        let revoking = self.mailbox.revoking.lock();
         self.held.iter().chain(revoking.keys()).cloned().collect()
     }
 
@@ -331,7 +334,7 @@ impl OwnedPartitions {
     }
 
     pub(super) fn is_giving_up(&self) -> bool {
-        !lock(&self.mailbox.revoking).is_empty()
+        !self.mailbox.revoking.lock().is_empty()
     }
 
     /// Applies a new assignment. Owned partitions that it does not contain become revoking. If the
@@ -339,7 +342,7 @@ impl OwnedPartitions {
     /// member may have owned them.
     pub(super) fn assign(&mut self, assigned: BTreeSet<TopicPartition>, continuity: Continuity) {
         self.round += 1;
-        let mut revoking = lock(&self.mailbox.revoking);
+        let mut revoking = self.mailbox.revoking.lock();
         if continuity == Continuity::Unbroken {
             for lost in std::mem::take(&mut self.held) {
                 revoking.entry(lost).or_insert(self.round);
@@ -356,7 +359,7 @@ impl OwnedPartitions {
 
     /// Treats all revoking partitions as released, and returns them.
     pub(super) fn release_all_revoking(&mut self) -> Vec<TopicPartition> {
-        std::mem::take(&mut *lock(&self.mailbox.revoking))
+        std::mem::take(&mut *self.mailbox.revoking.lock())
             .into_keys()
             .collect()
     }
@@ -376,7 +379,7 @@ impl OwnedPartitions {
             .partition(|tp| &*tp.topic == STATE_TOPIC);
         next.state = state.into_iter().map(|tp| tp.partition).collect();
         next.mirror = mirror.into_iter().collect();
-        next.revoking = lock(&self.mailbox.revoking).keys().cloned().collect();
+        next.revoking = self.mailbox.revoking.lock().keys().cloned().collect();
 
         self.published.send_replace(Arc::new(next));
     }

@@ -8,10 +8,11 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
@@ -22,7 +23,6 @@ use truemirror_wire::frame::{
     LENGTH_BYTES, SegmentedFrame, checked_length, response_correlation_id,
 };
 
-use crate::mutex::lock;
 use crate::network::errors::{LostReason, RequestError};
 
 /// The longest throttle time that one response can impose. After a response that far exceeds a byte
@@ -103,7 +103,7 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn state(&self) -> MutexGuard<'_, LinkState> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Ends the connection with a reason, and fails all its requests.

@@ -1,9 +1,10 @@
 //! Sends requests to other truemirror processes (*peers*). This file keeps one connection to the
 //! listener of each, which it opens at the first request and reopens after it breaks.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
@@ -14,7 +15,6 @@ use truemirror_wire::mirror_rpc::{
 };
 use truemirror_wire::schema::Request;
 
-use crate::mutex::lock;
 use crate::network::connect::{Address, ConnectError};
 use crate::network::connection::{Connection, ConnectionOptions, RequestError};
 use crate::network::dial::Secured;
@@ -130,7 +130,7 @@ impl Peers {
         time_limit: Duration,
     ) -> Result<Connection, PeerError> {
         let slot = {
-            let mut slots = lock(&self.slots);
+            let mut slots = self.slots.lock();
             Arc::clone(slots.entry(address.clone()).or_default())
         };
         let mut slot = slot.lock().await;

@@ -3,11 +3,12 @@
 //! caller supplies the broker's address.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use kafka_protocol::messages::MetadataRequest;
+use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -16,7 +17,6 @@ use tracing::debug;
 use truemirror_domain::types::BrokerId;
 use truemirror_host::random::random;
 
-use crate::mutex::lock;
 use crate::network::connect::{Address, Closing, Connect, ConnectError};
 use crate::network::connection::{Connection, ConnectionOptions, RequestError};
 use crate::network::dial::Secured;
@@ -199,14 +199,14 @@ impl Dialing {
 impl Slot {
     /// The connection, if it is usable.
     fn usable(&self) -> Option<Connection> {
-        let established = lock(&self.established);
+        let established = self.established.lock();
         let (_, connection) = established.as_ref()?;
         connection.is_usable().then(|| connection.clone())
     }
 
     /// Closes the connection if it leads to another address than `address`.
     fn close_unless_at(&self, address: &Address) {
-        if let Some((_, connection)) = lock(&self.established).take_if(|(at, _)| at != address) {
+        if let Some((_, connection)) = self.established.lock().take_if(|(at, _)| at != address) {
             debug!(peer = connection.peer(), %address, "broker has moved, connection closed");
             connection.close();
         }
@@ -239,7 +239,7 @@ impl Pool {
 
     /// Returns the connection of `key` if it is usable. Never connects.
     pub(crate) fn usable(&self, key: Key) -> Option<Connection> {
-        let slot = lock(&self.slots).get(&key).map(Arc::clone)?;
+        let slot = self.slots.lock().get(&key).map(Arc::clone)?;
         slot.usable()
     }
 
@@ -250,7 +250,7 @@ impl Pool {
         key: Key,
         address: &Address,
     ) -> Result<Connection, ConnectError> {
-        let slot = Arc::clone(lock(&self.slots).entry(key).or_default());
+        let slot = Arc::clone(self.slots.lock().entry(key).or_default());
         slot.close_unless_at(address);
         if let Some(connection) = slot.usable() {
             return Ok(connection);
@@ -281,7 +281,7 @@ impl Pool {
         let dialed = self.dial(key, address).await;
         match &dialed {
             Ok(connection) => {
-                *lock(&slot.established) = Some((address.clone(), connection.clone()));
+                *slot.established.lock() = Some((address.clone(), connection.clone()));
                 dialing.note_success();
             }
             Err(error) => dialing.note_failure(address, error, self.options.backoff),
@@ -352,7 +352,7 @@ impl Pool {
     /// Closes the connections to brokers that have a new address. Another broker may listen at the
     /// old one.
     pub(crate) fn close_moved(&self, address_of: impl Fn(BrokerId) -> Option<Address>) {
-        for (key, slot) in lock(&self.slots).iter() {
+        for (key, slot) in self.slots.lock().iter() {
             if let Key::Broker(id, _) = key
                 && let Some(address) = address_of(*id)
             {
@@ -363,7 +363,7 @@ impl Pool {
 
     /// Closes the connection of `key`, and forgets it.
     pub(crate) fn remove(&self, key: Key) {
-        let slot = lock(&self.slots).remove(&key);
+        let slot = self.slots.lock().remove(&key);
         if let Some(connection) = slot.and_then(|slot| slot.usable()) {
             connection.close();
         }
@@ -371,8 +371,8 @@ impl Pool {
 
     /// Closes the connections to an address. Their requests fail immediately.
     pub(crate) fn close_at(&self, address: &Address) {
-        for slot in lock(&self.slots).values() {
-            if let Some((_, connection)) = lock(&slot.established).take_if(|(at, _)| at == address)
+        for slot in self.slots.lock().values() {
+            if let Some((_, connection)) = slot.established.lock().take_if(|(at, _)| at == address)
             {
                 connection.close();
             }
@@ -381,7 +381,7 @@ impl Pool {
 
     /// True while a connection is being made, or a request has waited for longer than `limit`.
     pub(crate) fn is_stalled(&self, limit: Duration) -> bool {
-        lock(&self.slots).values().any(|slot| {
+        self.slots.lock().values().any(|slot| {
             slot.dialing.try_lock().is_err()
                 || slot
                     .usable()
@@ -391,7 +391,8 @@ impl Pool {
 
     /// When the longest current throttling of an open connection ends.
     pub(crate) fn throttled_until(&self) -> Option<Instant> {
-        lock(&self.slots)
+        self.slots
+            .lock()
             .values()
             .filter_map(|slot| slot.usable()?.throttled_until())
             .max()
@@ -400,7 +401,7 @@ impl Pool {
     /// The open connections that a broker is currently throttling.
     pub(crate) fn muted(&self) -> Vec<Key> {
         let pause_end = |slot: &Slot| slot.usable()?.throttled_until();
-        let slots = lock(&self.slots);
+        let slots = self.slots.lock();
         let muted = slots.iter().filter(|(_, slot)| pause_end(slot).is_some());
         muted.map(|(key, _)| *key).collect()
     }
@@ -412,8 +413,8 @@ impl Pool {
 
     /// Closes every connection.
     pub(crate) fn close(&self) {
-        for (_, slot) in lock(&self.slots).drain() {
-            if let Some((_, connection)) = lock(&slot.established).take() {
+        for (_, slot) in self.slots.lock().drain() {
+            if let Some((_, connection)) = slot.established.lock().take() {
                 connection.close();
             }
         }

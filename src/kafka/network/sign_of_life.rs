@@ -2,11 +2,10 @@
 //! because authentication was stuck or a quota throttled the connection. This keeps a live cluster
 //! from being treated as dead.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::mutex::lock;
 
 /// The latest sign of life of one cluster. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -14,11 +13,11 @@ pub(crate) struct SignOfLife(Arc<Mutex<Option<Instant>>>);
 
 impl SignOfLife {
     pub(crate) fn note(&self, seen_at: Instant) {
-        let mut latest = lock(&self.0);
+        let mut latest = self.0.lock();
         *latest = latest.max(Some(seen_at));
     }
 
     pub(crate) fn latest(&self) -> Option<Instant> {
-        *lock(&self.0)
+        *self.0.lock()
     }
 }

@@ -11,9 +11,10 @@ pub(crate) mod rounds;
 pub mod source_topics;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use truemirror_domain::comparison::ClusterDifference;
@@ -71,11 +72,6 @@ struct JobState {
     logged: Option<String>,
 }
 
-/// Locks the mutex, even if its last holder has panicked.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Jobs {
     /// Starts without outcomes.
     pub fn new(mirror: Arc<str>, metrics: Metrics, wall_clock_ms: fn() -> i64) -> Self {
@@ -93,12 +89,12 @@ impl Jobs {
 
     /// The jobs that this process runs, in the order of their names.
     pub fn view(&self) -> Vec<JobStatus> {
-        let states = lock(&self.states);
+        let states = self.states.lock();
         states.values().map(|state| state.status.clone()).collect()
     }
 
     pub(crate) fn last_reads(&self) -> MutexGuard<'_, LastReads> {
-        lock(&self.last_reads)
+        self.last_reads.lock()
     }
 
     /// Returns true if, since the last call, a job has failed or recovered, or has found something
@@ -127,7 +123,7 @@ impl Jobs {
     pub(crate) fn clear_error(&self, job: JobName) {
         self.last_reads().forget(job);
 
-        let mut states = lock(&self.states);
+        let mut states = self.states.lock();
         if let Some(state) = states.get_mut(&job) {
             state.status.last_error = None;
             state.failing_since = None;
@@ -146,7 +142,7 @@ impl Jobs {
         self.last_reads().ended(job, &outcome);
 
         let now_ms = (self.wall_clock_ms)();
-        let mut states = lock(&self.states);
+        let mut states = self.states.lock();
         let state = states.entry(job).or_insert_with(|| JobState {
             status: JobStatus::new(job),
             failing_since: None,
@@ -223,27 +219,27 @@ impl Jobs {
                 gauge.remove_label_values(&labels).ok();
             }
         }
-        *lock(&self.repeats) = records;
+        *self.repeats.lock() = records;
     }
 
     /// Returns the number that was last passed to `show_repeats`.
     pub fn repeats(&self) -> Option<i64> {
-        *lock(&self.repeats)
+        *self.repeats.lock()
     }
 
     pub(crate) fn show_commit_age(&self, age: Option<CommitAge>) {
-        *lock(&self.commit_age) = age;
+        *self.commit_age.lock() = age;
     }
 
     pub(crate) fn commit_age(&self, is_source_reachable: bool) -> Option<Duration> {
-        let age = lock(&self.commit_age);
+        let age = self.commit_age.lock();
         age.map(|age| age.now(is_source_reachable))
     }
 
     /// Forgets the job, because another process runs it now and reports its outcome.
     pub fn rest(&self, job: JobName) {
         self.last_reads().forget(job);
-        let mut states = lock(&self.states);
+        let mut states = self.states.lock();
         if states.remove(&job).is_some() {
             let labels = [&*self.mirror, job.name()];
             for gauge in [

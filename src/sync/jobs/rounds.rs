@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use truemirror_domain::state_topic::state::DesiredState;
 use truemirror_domain::status::JobName;
 
-use super::{Jobs, lock};
+use super::Jobs;
 use crate::jobs::RoundError;
 use crate::jobs::context::MirrorContext;
 use crate::jobs::periodic::{Pause, Periodic, repeat};
@@ -48,7 +48,7 @@ pub(crate) async fn run_rounds(
     work: impl ReportedJob,
 ) {
     let (sender, requests) = mpsc::channel(1);
-    lock(&context.jobs.requests).insert(job, sender);
+    context.jobs.requests.lock().insert(job, sender);
 
     let runner = Runner {
         context,
@@ -73,7 +73,7 @@ impl Jobs {
     pub async fn last_rounds(&self, jobs: &[JobName]) -> BTreeMap<JobName, RoundError> {
         let mut failed = BTreeMap::new();
         for &job in jobs {
-            let sender = lock(&self.requests).get(&job).cloned();
+            let sender = self.requests.lock().get(&job).cloned();
             let (reply, outcome) = oneshot::channel();
             if let Some(sender) = sender
                 && sender.send(reply).await.is_ok()

@@ -3,11 +3,12 @@
 //! `requests` defines the actual requests.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, WeakShared};
+use parking_lot::Mutex;
 
 /// A request waits this long for further topics.
 const GATHER: Duration = Duration::from_millis(2);
@@ -48,11 +49,11 @@ impl<T: Send + 'static, R: Send + Sync + 'static> RequestBatches<T, R> {
         metadata_records: usize,
         send: impl FnOnce(Vec<T>) -> F + Send + 'static,
     ) -> futures::future::Shared<BoxFuture<'static, Arc<R>>> {
-        let mut batches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut batches = self.0.lock();
         if let Some(batch) = batches.get_mut(receiver).filter(|batch| {
             batch.metadata_records.saturating_add(metadata_records) <= MAX_METADATA_RECORDS
         }) && let Some(response) = batch.response.upgrade()
-            && let Some(items) = &mut *batch.items.lock().unwrap_or_else(PoisonError::into_inner)
+            && let Some(items) = &mut *batch.items.lock()
         {
             items.push(item);
             batch.metadata_records += metadata_records;
@@ -71,10 +72,7 @@ impl<T: Send + 'static, R: Send + Sync + 'static> RequestBatches<T, R> {
                     .ok();
             }
             tokio::time::sleep(GATHER).await;
-            let items = gathered
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .take();
+            let items = gathered.lock().take();
             Arc::new(send(items.unwrap_or_default()).await)
         }
         .boxed()

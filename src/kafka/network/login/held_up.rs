@@ -2,11 +2,9 @@
 //! has failed, on a broker that had responded. This shows that the cluster is alive, so that an
 //! authentication problem is not mistaken for an outage.
 
-use std::sync::Mutex;
-
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::mutex::lock;
 use crate::network::sign_of_life::SignOfLife;
 
 /// An authentication attempt that has not succeeded, although its broker is alive.
@@ -33,15 +31,15 @@ impl HeldUpLogins {
     /// the records that were not yet mirrored from a source that it considers dead.
     pub(super) fn note(&self, login: HeldUpLogin) {
         self.sign_of_life.note(login.answered_at);
-        *lock(&self.last) = Some(login);
+        *self.last.lock() = Some(login);
     }
 
     pub(super) fn note_success(&self) {
-        *lock(&self.last) = None;
+        *self.last.lock() = None;
     }
 
     /// The last stuck or failed attempt. `None` if an authentication has succeeded since.
     pub(crate) fn last(&self) -> Option<HeldUpLogin> {
-        lock(&self.last).clone()
+        self.last.lock().clone()
     }
 }

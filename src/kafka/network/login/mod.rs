@@ -17,12 +17,13 @@ mod token_response;
 
 use std::fmt;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD_NO_PAD;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 use truemirror_config::{self as config, KerberosLogin, Oauth, Sasl, SecretSource, TokenOrigin};
@@ -38,7 +39,6 @@ use self::held_up::{HeldUpLogin, HeldUpLogins};
 use self::kerberos::Kerberos;
 use self::oauth::TokenSource;
 use self::refusals::Refusals;
-use crate::mutex::lock;
 use crate::network::connection::{Connection, LostReason, RequestError, WeakConnection};
 pub use crate::network::errors::LoginError;
 use crate::record_format::printable;
@@ -206,14 +206,14 @@ impl Login {
         // wrong secret causes only one rejection. Check again after waiting for the lock, because
         // the previous attempt may have shown that the secret is right or wrong.
         let mut first_login = None;
-        if !lock(&self.refusals).is_accepted(&key) {
+        if !self.refusals.lock().is_accepted(&key) {
             first_login = tokio::time::timeout(FIRST_LOGIN_LIMIT, self.first_login.lock())
                 .await
                 .ok();
             if let Some(paused) = self.paused(broker, &key) {
                 return Err(paused);
             }
-            if lock(&self.refusals).is_accepted(&key) {
+            if self.refusals.lock().is_accepted(&key) {
                 first_login = None;
             }
         }
@@ -223,11 +223,13 @@ impl Login {
             *stray_space = secret.stray_space();
         }
         match &outcome {
-            Ok(_) => lock(&self.refusals).note_accepted(broker, &key),
+            Ok(_) => self.refusals.lock().note_accepted(broker, &key),
             Err(error) if error.is_refusal() => {
                 let now = Instant::now();
                 let jitter = rand::random();
-                lock(&self.refusals).note_refused(broker, &key, error, now, jitter);
+                self.refusals
+                    .lock()
+                    .note_refused(broker, &key, error, now, jitter);
                 if let Some(Secrets::Token(tokens)) = self.secrets() {
                     tokens.forget();
                 }
@@ -249,7 +251,7 @@ impl Login {
 
     /// The error for an attempt that must back off after a rejection.
     fn paused(&self, broker: &str, key: &Secret) -> Option<LoginError> {
-        let pause = lock(&self.refusals).pause(broker, key, Instant::now());
+        let pause = self.refusals.lock().pause(broker, key, Instant::now());
         pause.map(|(pause, last)| LoginError::Paused { pause, last })
     }
 

@@ -2,9 +2,10 @@
 //! It caches one ticket-granting ticket for each realm. The caller caches the service tickets.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use truemirror_config::Keytab;
 use truemirror_host::wall_clock;
@@ -14,7 +15,6 @@ use super::credentials::Credentials;
 use super::enctypes::KdcRequest;
 use super::kdc::{Answer, Kdcs, is_same_kdc};
 use super::messages::{self, Lookup, MessageError, RequestParams, Ticket, TicketRequest};
-use crate::mutex::lock;
 
 /// Breaks a cycle of KDCs that refer to each other.
 const MOST_REFERRALS: usize = 10;
@@ -81,7 +81,7 @@ impl Issuer {
         realm: &str,
         request: impl Future<Output = Result<Ticket, NoTicket>> + Send,
     ) -> Result<Ticket, NoTicket> {
-        let kept = Arc::clone(lock(&self.granting).entry(realm.to_owned()).or_default());
+        let kept = Arc::clone(self.granting.lock().entry(realm.to_owned()).or_default());
         let mut kept = kept.lock().await;
 
         let requested_at = Instant::now();
@@ -222,7 +222,7 @@ impl Search<'_> {
         if !refusal.is_unknown_service() {
             // The realm may have a new key, with which it cannot decrypt the cached ticket-granting
             // ticket. Drop that ticket, so that the next attempt gets a new one.
-            lock(&self.issuer.granting).remove(realm);
+            self.issuer.granting.lock().remove(realm);
             return Err(explain(refusal));
         }
 

@@ -4,15 +4,13 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
-
-use crate::mutex::lock;
 
 const LARGEST_BYTES: u64 = 1 << 20;
 
@@ -61,13 +59,13 @@ impl Kdcs {
 
     /// The KDCs of the last message, in the order in which they are asked.
     pub(super) fn names(&self) -> Vec<String> {
-        lock(&self.memory).order()
+        self.memory.lock().order()
     }
 
     /// The first response from any of `listed`. The error names each KDC with its failure.
     pub(super) async fn ask(&self, listed: &[String], message: &[u8]) -> Result<Answer, String> {
         let order = {
-            let mut memory = lock(&self.memory);
+            let mut memory = self.memory.lock();
             memory.listed = listed.to_vec();
             memory.order()
         };
@@ -76,7 +74,7 @@ impl Kdcs {
         let answer = first_success(attempts).await;
         let answer = answer.map_err(|failures| failures.join("; "))?;
 
-        let mut memory = lock(&self.memory);
+        let mut memory = self.memory.lock();
         memory.preferred.retain(|kdc| !listed.contains(kdc));
         memory.preferred.insert(answer.kdc.clone());
         Ok(answer)

@@ -16,9 +16,10 @@ mod messages;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -33,7 +34,6 @@ use self::enctypes::KdcRequest;
 use self::issuer::Issuer;
 use self::messages::{MessageError, Ticket};
 use super::{Exchange, LoginError};
-use crate::mutex::lock;
 
 pub(super) const MECHANISM: &str = "GSSAPI";
 
@@ -68,7 +68,7 @@ impl Request {
             request_ticket(&issuer, &service, &kept).await;
             drop(end);
 
-            let next_renewal = || lock(&kept).next_renewal(Instant::now());
+            let next_renewal = || kept.lock().next_renewal(Instant::now());
             while let Some(due) = next_renewal() {
                 sleep_until(due).await;
                 request_ticket(&issuer, &service, &kept).await;
@@ -84,7 +84,7 @@ async fn request_ticket(issuer: &Issuer, service: &str, kept: &Mutex<CachedTicke
     let outcome = issuer.ticket_for(service).await;
 
     let now = Instant::now();
-    let mut kept = lock(kept);
+    let mut kept = kept.lock();
     match &outcome {
         Ok(ticket) => debug!(service, lifetime = ?ticket.lifetime, "obtained a Kerberos ticket"),
         // Authentication still works, so this warning is the operator's only early notice.
@@ -160,12 +160,12 @@ impl Kerberos {
     /// Starts a request if one is due and none is running. The returned token is cancelled when the
     /// latest request ends.
     fn request_if_due(&self, name: &str) -> Option<CancellationToken> {
-        let mut services = lock(&self.services);
+        let mut services = self.services.lock();
         let service = services.entry(name.to_owned()).or_default();
 
         let last_request = service.request.as_ref();
         let is_idle = last_request.is_none_or(|request| request.ended.is_cancelled());
-        if is_idle && lock(&service.kept).needs_request(Instant::now()) {
+        if is_idle && service.kept.lock().needs_request(Instant::now()) {
             let issuer = Arc::clone(&self.issuer);
             let kept = Arc::clone(&service.kept);
             service.request = Some(Request::start(issuer, name.to_owned(), kept));
@@ -177,12 +177,12 @@ impl Kerberos {
     }
 
     fn kept(&self, service: &str) -> Arc<Mutex<CachedTicket>> {
-        let mut services = lock(&self.services);
+        let mut services = self.services.lock();
         Arc::clone(&services.entry(service.to_owned()).or_default().kept)
     }
 
     fn ticket(&self, service: &str) -> Result<Ticket, LoginError> {
-        let ticket = lock(&self.kept(service)).ticket(Instant::now()).cloned();
+        let ticket = self.kept(service).lock().ticket(Instant::now()).cloned();
         ticket.map_err(|reason| match reason {
             NoTicket::KdcsUnresponsive(failures) => LoginError::NoKdc {
                 principal: self.issuer.principal.clone(),
@@ -210,7 +210,7 @@ impl Kerberos {
         // A broker that rejects the ticket may have a new key, so the next attempt gets a new
         // ticket.
         if matches!(offer, Err(LoginError::Message(_))) {
-            *lock(&self.kept(&service)) = CachedTicket::default();
+            *self.kept(&service).lock() = CachedTicket::default();
         }
 
         let answer = login_key

@@ -16,7 +16,7 @@ use super::key::{Key, KeyType};
 use super::messages::{
     LoginKey, Lookup, MessageError, RequestParams, Ticket, TicketRequest, named_key_types,
 };
-use super::{Kerberos, keytab, lock, service_name};
+use super::{Kerberos, keytab, service_name};
 use crate::network::errors::LoginError;
 
 const REALM: &str = "TEST";
@@ -417,7 +417,11 @@ async fn a_valid_ticket_is_used_without_waiting_for_any_pending_kdc_request() {
     let mut ticket = service_ticket();
     ticket.lifetime = Duration::from_secs(30);
     let requested_at = Instant::now().checked_sub(ticket.lifetime / 2).unwrap();
-    lock(&realm.kerberos.kept(SERVICE)).take(Ok(ticket), requested_at, requested_at, 0.0);
+    realm
+        .kerberos
+        .kept(SERVICE)
+        .lock()
+        .take(Ok(ticket), requested_at, requested_at, 0.0);
 
     let with_ticket = async {
         let _request = realm.kdc.accept().await.unwrap();
@@ -427,7 +431,7 @@ async fn a_valid_ticket_is_used_without_waiting_for_any_pending_kdc_request() {
         other = realm.kerberos.prepare("other:9092") => panic!("{other:?}"),
         prepared = timeout(Duration::from_secs(300), with_ticket) => prepared.unwrap().unwrap(),
     }
-    assert!(lock(&realm.kerberos.services)[SERVICE].request.is_some());
+    assert!(realm.kerberos.services.lock()[SERVICE].request.is_some());
 }
 
 #[tokio::test]
