@@ -14,9 +14,10 @@ use truemirror_domain::side::{BySide, Side};
 use truemirror_domain::types::{BrokerId, LeaderEpoch};
 
 use super::fetch_session::{FetchLimits, Wanted};
-use super::fetcher::Fetcher;
+use super::fetcher::{Fetched, Fetcher};
 use super::log::Log;
 use super::reader::{Prefetched, SPARING_BYTES};
+use crate::cluster::{Cluster, Lane};
 
 /// The number of partitions to pass to [`prefetch`].
 pub const PREFETCHED_AT_ONCE: usize = 256;
@@ -65,20 +66,33 @@ pub async fn prefetch(partitions: Vec<(BySide<&mut Log>, i64)>) {
 
 async fn fetch_from(leader: BrokerId, mut logs: Vec<(&mut Log, Wanted)>) -> Option<()> {
     let (first, _) = logs.first()?;
-    let (cluster, lane) = (first.cluster.clone(), first.options.lane);
-    let limit = first.options.request_timeout;
+    let (cluster, options) = (first.cluster.clone(), first.options);
     let wanted = logs.iter().map(|(_, wanted)| wanted.clone()).collect();
-    let fetching = Fetcher::without_session().fetch(cluster, leader, lane, wanted, LIMITS, limit);
-    let (_, outcome) = fetching.await;
 
-    for fetched in outcome.ok()?.partitions {
+    let limit = options.request_timeout;
+    for fetched in fetch_starts(cluster, leader, options.lane, wanted, limit).await {
         let (log, wanted) = logs
             .iter_mut()
             .find(|(log, _)| log.partition == fetched.partition)?;
-        if fetched.error_code.is_none() && !fetched.batches.is_empty() {
+        if !fetched.batches.is_empty() {
             let offset = wanted.fetch_offset;
             log.prefetched = Some(Arc::new(Prefetched { offset, fetched }));
         }
     }
     Some(())
+}
+
+/// Fetches the first committed batches of up to [`PREFETCHED_AT_ONCE`] partitions from their leader.
+/// Returns the partitions of the response that have no error.
+pub async fn fetch_starts(
+    cluster: Cluster,
+    leader: BrokerId,
+    lane: Lane,
+    wanted: Vec<Wanted>,
+    limit: Duration,
+) -> Vec<Fetched> {
+    let fetching = Fetcher::without_session().fetch(cluster, leader, lane, wanted, LIMITS, limit);
+    let (_, outcome) = Box::pin(fetching).await;
+    let partitions = outcome.into_iter().flat_map(|outcome| outcome.partitions);
+    Vec::from_iter(partitions.filter(|fetched| fetched.error_code.is_none()))
 }

@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use truemirror_domain::fill::Sample;
 use truemirror_domain::records::aborted::Aborted;
 use truemirror_domain::records::plan::{Action, Seen, plan};
 use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
 use truemirror_kafka::cluster::Lane;
-use truemirror_kafka::records::fetch_session::{FetchLimits, Wanted};
-use truemirror_kafka::records::fetcher::{Fetched, Fetcher};
+use truemirror_kafka::records::fetch_session::Wanted;
+use truemirror_kafka::records::fetcher::Fetched;
+use truemirror_kafka::records::prefetch::{PREFETCHED_AT_ONCE, fetch_starts};
 use truemirror_wire::records::is_abort_marker;
 
 use super::Connected;
@@ -35,12 +36,6 @@ const READ_BYTES: u16 = 16 * 1024;
 /// The size of the only read of `holes_in`. Transaction markers come in bursts, so it must cover
 /// many transactions to be representative.
 const SINGLE_READ_BYTES: i32 = 256 * 1024;
-
-/// The maximum number of partitions in one Fetch request.
-const PARTITIONS_PER_REQUEST: usize = 256;
-
-/// Room for the reads of all partitions of a request.
-const RESPONSE_BYTES: i32 = 4 << 20;
 
 /// The offsets of a topic that are not copied yet.
 #[derive(Debug)]
@@ -143,7 +138,7 @@ async fn read_at(
 ) -> Vec<(Arc<str>, Sample)> {
     let mut samples = Vec::new();
     let mut requests: Vec<Vec<Slice>> = slices
-        .chunks(PARTITIONS_PER_REQUEST)
+        .chunks(PREFETCHED_AT_ONCE)
         .rev()
         .map(Vec::from)
         .collect();
@@ -191,26 +186,15 @@ async fn fetch(
         });
     }
 
-    let limits = FetchLimits {
-        max_wait_ms: 0,
-        min_bytes: 1,
-        max_bytes: RESPONSE_BYTES,
-        read_committed: true,
-    };
-
     let cluster = source.cluster.clone();
-    let lane = Lane::Compare;
-    let timeout = source.time_limit;
-    let request =
-        Fetcher::without_session().fetch(cluster, broker, lane, partitions, limits, timeout);
-    let Ok((_, Ok(mut outcome))) = tokio::time::timeout_at(deadline, Box::pin(request)).await
-    else {
-        return Vec::new();
-    };
-    outcome
-        .partitions
-        .retain(|fetched| fetched.error_code.is_none());
-    outcome.partitions
+    let fetching = fetch_starts(
+        cluster,
+        broker,
+        Lane::Compare,
+        partitions,
+        source.time_limit,
+    );
+    timeout_at(deadline, fetching).await.unwrap_or_default()
 }
 
 fn sample_of_response(slice: &Range<i64>, fetched: &Fetched) -> Sample {
