@@ -39,6 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
 use truemirror_config::{Config, ConfigErrors, Mirror};
 use truemirror_coordinator::{ReadModel, TopicSelector};
 use truemirror_domain::memory::Workload;
@@ -102,19 +103,21 @@ pub async fn check(sites: &Sites, flags: &GrantFlags) -> Findings {
     let mut report = CheckReport::new(ALL);
     offline::check_process(config, sites.file.as_deref(), &mut report);
 
-    let CheckedSite {
-        mut reached,
-        mut is_new,
-    } = Box::pin(check_clusters(config, WhichSite::Own, &mut report)).await;
-    // Both sites of a pair use the same two clusters. If one is unreachable, checking the other
-    // site would only repeat the same errors.
-    if reached.len() > 1
-        && let Some(other) = &sites.other
-    {
-        let other = Box::pin(check_clusters(other, WhichSite::Other, &mut report)).await;
-        reached.extend(other.reached);
-        is_new &= other.is_new;
+    // The checks of a site mostly wait for responses, so both sites are checked at the same time.
+    let mut other_report = CheckReport::new(ALL);
+    let other = sites.other.as_ref();
+    let other = other.map(|other| check_clusters(other, WhichSite::Other, &mut other_report));
+    let own = check_clusters(config, WhichSite::Own, &mut report);
+    let (mut site, other) = tokio::join!(Box::pin(own), OptionFuture::from(other.map(Box::pin)));
+
+    // Both sites of a pair use the same two clusters. If one is unreachable, the other site has
+    // only repeated the same errors.
+    if let Some(other) = other.filter(|_| site.reached.len() > 1) {
+        report.rows.append(&mut other_report.rows);
+        site.reached.extend(other.reached);
+        site.is_new &= other.is_new;
     }
+    let CheckedSite { reached, is_new } = site;
 
     let options = GrantOptions::new(flags, sites.other.as_ref());
     let scripts = grants::lacking(sites, &options, &reached, &mut report).await;
