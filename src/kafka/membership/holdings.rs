@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -107,7 +107,8 @@ pub(super) struct Mailbox {
     /// Wakes the member when the offer has changed.
     pub(super) offered: Notify,
     /// True if the member leaves the group when it stops.
-    leave: AtomicBool,
+    #[cfg(any(test, feature = "testing"))]
+    pub(super) leaves: std::sync::atomic::AtomicBool,
     /// The number of partitions without an owner, as far as this member knows.
     unowned: AtomicUsize,
 }
@@ -117,10 +118,6 @@ impl Mailbox {
         let offer = self.offer.lock().clone()?;
         let paths = self.paths.borrow().clone();
         Some(Arc::new(Offer::clone(&offer).with(paths)))
-    }
-
-    pub(super) fn leaves(&self) -> bool {
-        self.leave.load(Ordering::Acquire)
     }
 
     pub(super) fn config_fingerprint(&self) -> u64 {
@@ -241,17 +238,17 @@ impl GroupHandle {
         drop(revoking);
         self.mailbox.given_up.notify_one();
     }
-
-    /// Makes the member leave the group when it stops. It releases its partitions and sends
-    /// LeaveGroup, so that the others need not wait for its session to expire. Without this call,
-    /// it keeps its static membership for a restart.
-    pub fn leave_on_stop(&self) {
-        self.mailbox.leave.store(true, Ordering::Release);
-    }
 }
 
 #[cfg(any(test, feature = "testing"))]
 impl GroupHandle {
+    /// Makes the member leave the group when it stops. It releases its partitions and sends
+    /// LeaveGroup, so that the others need not wait for its session to expire. Without this call,
+    /// it keeps its static membership for a restart.
+    pub fn leave_on_stop(&self) {
+        self.mailbox.leaves.store(true, Ordering::Release);
+    }
+
     /// A handle without a group. The test publishes the membership through the sender. The lease
     /// lasts for two thirds of `session_timeout` from now on.
     pub fn alone(session_timeout: std::time::Duration) -> (watch::Sender<Arc<Membership>>, Self) {

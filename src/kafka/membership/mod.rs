@@ -166,9 +166,8 @@ impl GroupMember {
         (member, handle)
     }
 
-    /// Takes part in the group until `stop`. Then it either keeps its static membership for the
-    /// next process with this ID, or leaves the group: see [`GroupHandle::leave_on_stop`]. The
-    /// lease has ended when this returns.
+    /// Takes part in the group until `stop`. Then it keeps its static membership for the next
+    /// process with this ID. The lease has ended when this returns.
     ///
     /// # Errors
     /// See [`GroupError`].
@@ -180,7 +179,15 @@ impl GroupMember {
         };
 
         match &ended {
-            Ok(()) if self.mailbox.leaves() => self.leave().await,
+            #[cfg(any(test, feature = "testing"))]
+            Ok(())
+                if self
+                    .mailbox
+                    .leaves
+                    .load(std::sync::atomic::Ordering::Acquire) =>
+            {
+                self.leave().await
+            }
             Ok(()) => {}
             Err(_) => {
                 // Another member may own our partitions now.
