@@ -3,6 +3,7 @@
 //! `domain::takeover` decides whether the truncation is possible.
 
 use std::collections::BTreeMap;
+use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use truemirror_domain::types::{BrokerId, LeaderEpoch};
 use truemirror_kafka::admin::{describe_configs, effective};
 use truemirror_kafka::cluster::{Cluster, Lane};
 use truemirror_kafka::network::connection::RequestError;
-use truemirror_wire::api::list_offsets::{EARLIEST, ListOffsetsTopic, ListTieredOffsetsRequest};
+use truemirror_kafka::offsets::list_request;
+use truemirror_wire::api::list_offsets::{EARLIEST, ListTieredOffsetsRequest};
 
 use super::Truncation;
 use super::error::TakeoverError;
@@ -96,7 +98,7 @@ pub(super) async fn check_replica(
         let request = ListTieredOffsetsRequest {
             replica_id: ANY_REPLICA,
             isolation_level: 0,
-            topics: vec![ListOffsetsTopic::of(partition, leader_epoch, timestamp)],
+            topics: list_request(0, once((partition, leader_epoch, timestamp))).topics,
         };
         let response = connection.call(&request, timeout).await;
         let response = response.map_err(|error| match error {

@@ -125,7 +125,7 @@ pub async fn list_offsets(
 
 /// A ListOffsets request. Each query has a partition, the epoch in which the broker must lead it,
 /// and a timestamp.
-fn list_request<'p>(
+pub fn list_request<'p>(
     isolation_level: i8,
     queries: impl Iterator<Item = (&'p TopicPartition, LeaderEpoch, i64)>,
 ) -> ListOffsetsRequest {

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use truemirror_domain::types::{BrokerId, LeaderEpoch, TopicPartition};
+use truemirror_domain::types::{BrokerId, LeaderEpoch};
 
 use crate::error_code::ErrorCode;
 use crate::schema::{wire_api, wire_struct};
@@ -39,20 +39,6 @@ wire_struct! {
     pub struct ListOffsetsTopic {
         name: Arc<str> [0..],
         partitions: Vec<ListOffsetsPartition> [0..],
-    }
-}
-
-impl ListOffsetsTopic {
-    /// Asks about one partition.
-    pub fn of(name: &TopicPartition, current_leader_epoch: LeaderEpoch, timestamp: i64) -> Self {
-        Self {
-            name: Arc::clone(&name.topic),
-            partitions: vec![ListOffsetsPartition {
-                partition_index: name.partition,
-                current_leader_epoch,
-                timestamp,
-            }],
-        }
     }
 }
 
