@@ -24,7 +24,7 @@ use truemirror_wire::fillers::is_filler;
 use truemirror_wire::records::{Records, RecordsError};
 
 use crate::admin::{
-    AdminError, Configs, describe_broker_configs, describe_topic_configs, effective,
+    AdminError, describe_broker_configs, describe_topic_configs, effective,
     is_retriable_admin_error, topic_configs, validate_topic_configs,
 };
 use crate::cluster::{Cluster, Lane};
@@ -93,7 +93,8 @@ pub async fn blocker(
 
     // Read the policy before the slower checks, while `topic_stage` is still fresh. A fill that
     // began in between would make truemirror's own `delete` look like a blocker.
-    let configs = read_topic_configs(&connection, topic, timeout).await?;
+    let configs = describe_topic_configs(&connection, topic, timeout).await;
+    let configs = configs.map_err(CleanerError::Admin)?;
     let own = topic_configs(&configs).own;
     if topic_stage.is_none() && own.get(POLICY).is_some_and(|policy| **policy == *"delete") {
         return Ok(Some(format!(
@@ -189,7 +190,8 @@ pub async fn compaction_lag(
 ) -> Result<i64, CleanerError> {
     let connection = cluster.any(Lane::Control).await;
     let connection = connection.map_err(CleanerError::Connect)?;
-    let configs = read_topic_configs(&connection, topic, timeout).await?;
+    let configs = describe_topic_configs(&connection, topic, timeout).await;
+    let configs = configs.map_err(CleanerError::Admin)?;
     Ok(compaction_lag_ms(&effective(&configs)))
 }
 
@@ -223,7 +225,8 @@ pub async fn lag_if_stage_in_force(
     let mut lag_ms = None;
     for broker in brokers {
         let connection = connect(destination, *broker).await?;
-        let in_force = effective(&read_topic_configs(&connection, topic, timeout).await?);
+        let configs = describe_topic_configs(&connection, topic, timeout).await;
+        let in_force = effective(&configs.map_err(CleanerError::Admin)?);
         if !is_in_force(stage, &in_force) {
             return Ok(None);
         }
@@ -238,15 +241,6 @@ async fn connect(destination: &Cluster, broker: BrokerId) -> Result<Connection, 
         destination.request_refresh();
         CleanerError::ConnectToBroker { broker, cause }
     })
-}
-
-async fn read_topic_configs(
-    connection: &Connection,
-    topic: &Arc<str>,
-    timeout: Duration,
-) -> Result<Configs, CleanerError> {
-    let configs = describe_topic_configs(connection, topic, timeout).await;
-    configs.map_err(CleanerError::Admin)
 }
 
 /// Reads `range` of the replica at `broker` up to its first filler.

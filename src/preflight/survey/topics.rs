@@ -536,10 +536,6 @@ pub(crate) fn count(topic: &TopicMetadata) -> i32 {
 pub(super) type Described<C = Configs> = BTreeMap<Arc<str>, Result<C, Finding>>;
 
 pub(crate) async fn configs(connected: &Connected, names: &[Arc<str>]) -> Described {
-    if names.is_empty() {
-        return Described::new();
-    }
-
     let describing = async {
         let connection = connected.any().await?;
         let described = describe_configs(&connection, names, connected.time_limit).await;

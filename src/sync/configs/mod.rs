@@ -349,10 +349,6 @@ impl ConfigCopy {
         self.next_watched += WATCHED_AT_ONCE;
         let names: Vec<Arc<str>> = held.skip(first).take(WATCHED_AT_ONCE).cloned().collect();
 
-        if names.is_empty() {
-            return Ok(());
-        }
-
         let connection = self.context.destination.any(Lane::Control).await;
         let connection = connection.map_err(unreached)?;
         let limit = self.context.request_timeout;
