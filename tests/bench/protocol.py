@@ -23,13 +23,14 @@ class Client:
         return Answer(answer, 4)
 
     def read(self, count):
-        data = b""
-        while len(data) < count:
-            more = self.socket.recv(count - len(data))
+        parts = []
+        while count:
+            more = self.socket.recv(count)
             if not more:
                 raise ConnectionError("closed")
-            data += more
-        return data
+            parts.append(more)
+            count -= len(more)
+        return b"".join(parts)
 
     def metadata(self, topic):
         """Ports by broker, and leaders by partition."""
