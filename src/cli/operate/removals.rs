@@ -266,37 +266,33 @@ pub(super) fn removal_text(removals: &MirrorRemovals, wording: Wording<'_>) -> S
     for topic in &removals.topics {
         if is_known(topic) {
             lines.extend(known_removal_lines(topic, names, will, removals.rescue));
-        } else if wording.to_approve.needs_permit(&topic.topic_name) {
-            lines.extend(unpermitted_lines(topic, names));
         } else {
-            lines.extend(unknown_removal_lines(topic, names, will));
+            lines.extend(unknown_removal_lines(topic, wording, will));
         }
     }
     lines.iter().flat_map(|line| [line, "\n"]).collect()
 }
 
-fn unpermitted_lines(topic: &TopicRemoval, names: BySide<&str>) -> Vec<String> {
-    vec![
-        format!(
-            "{}: truemirror cannot show the records that exist only on {}, so this command does \
-             not approve their removal",
-            topic.topic_name, names.destination
-        ),
-        format!("  the comparison failed: {}", topic.reason),
-        "  if the topic becomes FAILED, run truemirror recover for it".to_owned(),
-    ]
-}
+fn unknown_removal_lines(topic: &TopicRemoval, wording: Wording<'_>, will: &str) -> [String; 3] {
+    let name = &topic.topic_name;
+    let (source, destination) = (wording.names.source, wording.names.destination);
+    let cause = format!("  the comparison failed: {}", topic.reason);
 
-fn unknown_removal_lines(topic: &TopicRemoval, names: BySide<&str>, will: &str) -> Vec<String> {
-    vec![
-        format!(
-            "{}: truemirror {will} DELETE an unknown number of records on {} if the topic has \
-             diverged from {}",
-            topic.topic_name, names.destination, names.source
-        ),
-        format!("  the comparison failed: {}", topic.reason),
-        "  to compare without a timeout, run: truemirror plan".to_owned(),
-    ]
+    if wording.to_approve.needs_permit(name) {
+        let effect = format!(
+            "{name}: truemirror cannot show the records that exist only on {destination}, so this \
+             command does not approve their removal"
+        );
+        let advice = "  if the topic becomes FAILED, run truemirror recover for it";
+        return [effect, cause, advice.to_owned()];
+    }
+
+    let effect = format!(
+        "{name}: truemirror {will} DELETE an unknown number of records on {destination} if the \
+         topic has diverged from {source}"
+    );
+    let advice = "  to compare without a timeout, run: truemirror plan";
+    [effect, cause, advice.to_owned()]
 }
 
 fn known_removal_lines(
