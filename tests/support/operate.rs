@@ -119,9 +119,19 @@ pub async fn delete_when_restored(daemon: &mut Daemon) {
     .await;
 }
 
-/// What `describe --json` says of the partitions of mirror "test".
+/// What `describe --json` says of the partitions of mirror "test". Retries while the daemon is
+/// loading the state topic.
 pub async fn described(daemon: &mut Daemon) -> Vec<Value> {
-    let shown = done(daemon, &["describe", "--mirror", "test", "--json"]).await;
+    let shown = poll_until("the state topic is loaded", async || {
+        let output = operate(daemon, &["describe", "--mirror", "test", "--json"]).await;
+        let words = text(&output.stderr);
+        match output.status.code() {
+            Some(0) => Ok(text(&output.stdout)),
+            Some(1) if words.contains("COORDINATOR_LOAD_IN_PROGRESS") => Err(words),
+            code => panic!("{code:?}: {words}"),
+        }
+    })
+    .await;
     let shown: Value = serde_json::from_str(&shown).unwrap();
     shown.as_array().unwrap().clone()
 }

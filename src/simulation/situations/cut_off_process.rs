@@ -89,6 +89,18 @@ fn status_blames_the_process_for_a_standby_that_other_processes_reach() {
 }
 
 #[test]
+fn describe_prints_no_empty_list_for_a_process_that_has_not_loaded_the_state_topic() {
+    play(async |stage| {
+        start_without_destination(stage, Cut::Refused).await;
+
+        let describe = format!("describe --json --server 127.0.0.1:{SECOND_WEST_PORT}");
+        let printed = stage.run(SECOND_WEST, &describe).await;
+        assert_eq!((printed.exit_code, &*printed.stdout), (1, ""));
+        assert!(printed.stderr.contains("--server"), "{printed:?}");
+    });
+}
+
+#[test]
 fn a_process_that_has_never_reached_the_standby_advises_no_failover() {
     play(async |stage| {
         start_without_destination(stage, Cut::Refused).await;

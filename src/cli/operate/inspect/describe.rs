@@ -4,12 +4,13 @@
 
 use truemirror_readiness::{Depth, Verdict};
 use truemirror_terminal::selection::Selection;
+use truemirror_wire::error_code::ErrorCode;
 
 use super::applications;
 use crate::operate::arguments::DescribeFlags;
 use crate::operate::connection::findings::request_report;
 use crate::operate::connection::members::{MergedDescriptions, find_mirror, gather};
-use crate::operate::connection::server::{OperateError, ServerArgs};
+use crate::operate::connection::server::{OperateError, ServerArgs, ensure_accepted};
 use crate::operate::output::console::{eprint, print};
 use crate::operate::output::watch::watch;
 use crate::operate::output::{json, show};
@@ -36,6 +37,16 @@ async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<Str
 
     let mirror = flags.mirror.as_deref();
     let mut gathered = gather(listener, mirror).await?;
+    // A process knows no topic until it has loaded the state topic. A script would take its empty
+    // list as proof that no partition is FAILED, or still STOPPING.
+    if flags.json && gathered.mirrors.iter().all(|one| one.topics.is_empty()) {
+        let request = Depth::Names.request(mirror, SEARCH_TIMEOUT);
+        let report = request_report(listener, &request, listener.timeout).await?;
+        if report.is_loading {
+            ensure_accepted("describe", ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, None)?;
+        }
+        gathered = gather(listener, mirror).await?;
+    }
     if let Some(mirror) = mirror {
         find_mirror(&gathered.mirrors, mirror)?;
     }
@@ -47,11 +58,8 @@ async fn description(listener: &ServerArgs, flags: &DescribeFlags) -> Result<Str
             // Standard output has only JSON.
             eprint(&show::unresponsive_line(unresponsive)).ok();
         }
-        return Ok(json::partitions(&show::rows(
-            &gathered,
-            flags.failed,
-            is_selected,
-        )));
+        let rows = show::rows(&gathered, flags.failed, is_selected);
+        return Ok(json::partitions(&rows));
     }
 
     let verdicts = request_verdicts(listener, mirror, &gathered).await;
