@@ -119,8 +119,8 @@ pub async fn delete_when_restored(daemon: &mut Daemon) {
     .await;
 }
 
-/// What `describe --json` says of the partitions of mirror "test". Retries while the daemon is
-/// loading the state topic.
+/// Returns the rows of `describe --json` for the partitions of mirror "test". Retries while the
+/// daemon is loading the state topic.
 pub async fn described(daemon: &mut Daemon) -> Vec<Value> {
     let shown = poll_until("the state topic is loaded", async || {
         let output = operate(daemon, &["describe", "--mirror", "test", "--json"]).await;
